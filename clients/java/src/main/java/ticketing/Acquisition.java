@@ -2,10 +2,16 @@ package ticketing;
 
 import java.time.Duration;
 
-/** An acquire on its way to a ticket. It is created under the backend's lock. */
+/**
+ * Turns one acquire call into a {@link Ticket}. It starts the call on the backend, and wraps the grant as soon as that
+ * arrives, so that renewal does not wait for the caller's thread. {@link Pending} then hands the ticket to the caller.
+ *
+ * <p>The constructor needs the backend's lock.
+ */
 final class Acquisition extends Pending<Ticket> {
     private final Backend backend;
     private final Call.Acquire call;
+    /** Null until the grant has arrived. */
     private Ticket ticket;
 
     Acquisition(Backend backend, Call.AcquireRequest request) {
@@ -30,12 +36,14 @@ final class Acquisition extends Pending<Ticket> {
         return covers(granted.lease.remaining(), call.request.options());
     }
 
+    /** Returns whether what remains of a lease is enough for the caller's work budget. */
     static boolean covers(Duration remaining, AcquireOptions options) {
         return !remaining.isZero() && remaining.compareTo(options.workBudget()) >= 0;
     }
 
     @Override
     void abandon() {
+        // Only stop the ticket's timers here. The backend gives the grant back.
         if (ticket != null) ticket.lease.endLocally();
         backend.abandon(call);
     }

@@ -3,8 +3,12 @@ package ticketing;
 import java.nio.charset.StandardCharsets;
 import java.util.OptionalInt;
 
-/** The attributes of one request or reply, as they are sent: {@code +name value\n} for each. */
+/**
+ * The attributes of one request or reply: optional named values that precede its frame, such as a run's due time or a
+ * grant's slot. They are kept as they are sent, with {@code +name value\n} for each. A flag has no value.
+ */
 record Attributes(String frames) {
+    /** The protocol's limit for all attributes of one frame. */
     static final int BYTES_MAX = 1024;
 
     /** The last second of the year 9999. No number in an attribute is larger. */
@@ -12,18 +16,18 @@ record Attributes(String frames) {
 
     static final Attributes NONE = new Attributes("");
 
-    /** Asks for the attributes of the reply, as every other attribute does too. */
+    /** A flag with no effect of its own. A reply has attributes only if its request had one. */
     static final Attributes DETAILS = NONE.with("details");
 
-    /** Makes a begin only ask whether its run has a record. */
+    /** Makes the begin of a run only ask whether the run has a record. */
     static final Attributes PEEK = NONE.with("peek");
 
-    /** Adds a flag, or a name and its value. */
+    /** Returns a copy with one more attribute. {@code body} is a flag, or a name, a space and a value. */
     Attributes with(String body) {
         return new Attributes(frames + "+" + body + "\n");
     }
 
-    /** Adds nothing if the value is null. */
+    /** Returns a copy with one more attribute, or these attributes if {@code value} is null. */
     Attributes with(String name, Object value) {
         return value == null ? this : with(name + " " + value);
     }
@@ -32,7 +36,7 @@ record Attributes(String frames) {
         return frames.getBytes(StandardCharsets.UTF_8);
     }
 
-    /** Returns null if it is missing. */
+    /** Returns an attribute's value, an empty string for a flag, or null if the attribute is missing. */
     String get(String name) {
         for (String frame : frames.split("\n")) {
             String[] words = frame.split(" ", 2);
@@ -41,7 +45,7 @@ record Attributes(String frames) {
         return null;
     }
 
-    /** Returns null if it is missing, or not a number up to {@code max}. */
+    /** Returns an attribute as a number, or null if it is missing or is not a number from 0 to {@code max}. */
     Long number(String name, long max) {
         String value = get(name);
         return value != null && value.matches("\\d{1,18}") && Long.parseLong(value) <= max ? Long.valueOf(value) : null;
@@ -52,12 +56,16 @@ record Attributes(String frames) {
         return number == null ? OptionalInt.empty() : OptionalInt.of(number.intValue());
     }
 
+    /** Returns the outcome of a recorded run. A missing or unknown one counts as failed. */
     RunOutcome outcome() {
         String outcome = get("outcome");
         return "ok".equals(outcome) ? RunOutcome.OK : "started".equals(outcome) ? RunOutcome.STARTED : RunOutcome.FAILED;
     }
 
-    /** Returns the failure for a {@code b} that names its cause, known or not. Otherwise it returns null. */
+    /**
+     * Returns the error for a refusal whose {@code cause} attribute explains it, or null without that attribute. Such a
+     * refusal is definitive, even if this client does not know the cause.
+     */
     UnsupportedException refusal() {
         return get("cause") == null ? null : new UnsupportedException(get("cause"), get("message"));
     }

@@ -6,39 +6,45 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.BiFunction;
 
 /**
- * The releases and withdrawals of calls with retry that got no answer in their 5 s. All methods need the dispatcher's lock.
+ * Keeps resending the releases and withdrawals that got no reply in their first 5 s, for calls with the retry option.
+ * All methods need the dispatcher's lock.
  *
- * <p>It handles a key that stays locked for the rest of its lease, because its holder finished during an outage. The request
- * is repeated until a leader answers. It names the call's claim, so however late it arrives, it cannot end another call's grant.
+ * <p>Handles: a key that stays locked for the rest of its lease, because its holder finished during an outage. The
+ * request is repeated until a leader replies. It names the call's secret {@link Claim}, so however late it arrives, it
+ * cannot end another call's grant.
  *
- * <p>Sticky locks and runs stay out: a late release could overtake a finish, and cost the record. Neither closing nor the
- * JVM's exit waits for the backlog.
+ * <p>Sticky locks and runs are left out, because a late release could overtake a run's finish, and the run would lose
+ * its record. Neither closing the client nor the JVM's exit waits for the backlog.
  */
 final class Backlog {
-    /** The ns for which a request continues. Well above the longest lease, which does not count the time without a leader. */
+    /**
+     * The ns for which a request is resent. This is well above the longest lease, because a lease does not count the
+     * time without a leader.
+     */
     private static final long TIMEOUT = 600_000_000_000L;
 
     /** The maximum number of waiting requests: as many as the locks that a cluster can hold. */
     private static final int WAITING_MAX = 65_536;
 
-    /** The maximum number in flight. Renewals share the server's 512 places with them. */
+    /** The maximum number of requests in flight. They share the server's 512 places with renewals. */
     private static final int IN_FLIGHT_MAX = 64;
 
     private record Unanswered(Call.Query query, long deadline) {}
 
     private final Time time;
     private final BiFunction<Call.Query, Long, CompletableFuture<?>> send;
+    /** The requests that are not in flight yet, oldest first. */
     private final Queue<Unanswered> waiting = new ArrayDeque<>();
     private int inFlight;
     private boolean isClosed;
 
-    /** {@code send} repeats a query until it is answered, for at most so many ns. */
+    /** {@code send} repeats a query until it gets a reply, for at most the given number of ns. */
     Backlog(Time time, BiFunction<Call.Query, Long, CompletableFuture<?>> send) {
         this.time = time;
         this.send = send;
     }
 
-    /** Takes a release or withdrawal that got no answer, and returns whether it continues. */
+    /** Takes over a release or withdrawal that got no reply. Returns false if it will not be resent. */
     boolean add(Call.Query failed) {
         if (failed.claim == null || !failed.claim.hasBacklog || isClosed || waiting.size() >= WAITING_MAX) return false;
         Call.Query query = new Call.Query(Call.Query.Kind.BACKLOGGED, failed.key, failed.patience, failed.frame);
@@ -52,11 +58,15 @@ final class Backlog {
         waiting.clear();
     }
 
-    /** Not at once, because a query can fail while the dispatcher iterates over its queue. */
+    /**
+     * Sends the next request from a timer. Sending it at once would change the dispatcher's queue, and a query can fail
+     * while the dispatcher iterates over that queue.
+     */
     private void sendSoon() {
         if (!waiting.isEmpty()) time.after(0, this::sendNext);
     }
 
+    /** Sends one waiting request, if there is room. Each request that ends makes room, and starts the next. */
     private void sendNext() {
         if (inFlight >= IN_FLIGHT_MAX || waiting.isEmpty()) return;
         Unanswered next = waiting.remove();

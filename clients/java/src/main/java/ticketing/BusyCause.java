@@ -1,6 +1,6 @@
 package ticketing;
 
-/** The reason why a server is busy. A call that retries waits for all to pass, except {@link #STICKY_LIMIT}. */
+/** The reason why a server is busy. A call with retry waits for each of these to pass, except {@link #STICKY_LIMIT}. */
 public enum BusyCause {
     /** A limit or the identity's quota is reached. */
     LIMIT,

@@ -2,13 +2,20 @@ package ticketing;
 
 import java.time.Duration;
 
-/** A candidate on its way to a leadership. It is created under the backend's lock. */
+/**
+ * One call of {@link Locker#elect}. An election is an acquire of an exclusive lock that waits without a limit, retries
+ * through failovers, and renews itself. This class runs that {@link Acquisition}, and wraps its ticket in a
+ * {@link Leadership}.
+ *
+ * <p>The constructor needs the backend's lock.
+ */
 final class Candidacy extends Pending<Leadership> {
     static final AcquireOptions OPTIONS = AcquireOptions.DEFAULT.withRetry().withMaxWait(AcquireOptions.FOREVER).withRenew();
 
     private final Backend backend;
     private final String key;
     private final AcquireOptions options;
+    /** The newest acquire. */
     private Acquisition acquisition;
 
     Candidacy(Backend backend, String key, String label, Duration lease) {
@@ -27,7 +34,8 @@ final class Candidacy extends Pending<Leadership> {
                     } else if (acquisition.isUsable(ticket)) {
                         answer.complete(new Leadership(ticket));
                     } else {
-                        // A candidate that was paused as its grant arrived stands again.
+                        // The process was paused as the grant arrived, and too little of the lease is left. An election
+                        // has no deadline, so give the grant back and queue again.
                         acquisition.abandon();
                         startAcquire();
                     }

@@ -18,20 +18,21 @@ import javax.net.ssl.SSLContext;
 /**
  * A client of one server or cluster, with one connection to each node. Any number of threads can use it.
  *
- * <p>A call gets one deadline here. The dispatcher passes it to the connection of the node that leads, or
- * queues it until there is one. An acquire is sent a second time only after a definitive refusal, or if its
- * options ask for that. If an outcome is unknown, the client says so and does not guess. A call that ends without a
- * ticket is withdrawn.
+ * <p>Each call has one deadline. The client sends the call to the leader, or queues it until there is one. An acquire
+ * is sent a second time only after a definitive refusal, or if its options ask for that. If an outcome is unknown, the
+ * client reports that and does not guess. A call that ends without a ticket is withdrawn.
  *
- * <p>It logs to the {@link System.Logger} named {@code ticketing}. The {@code Async} calls, renewals and watches take no
- * thread while they wait, and no callback can delay a renewal. Tomcat's warning about the thread {@code ticketing-timer}
- * is harmless, because that thread ends within 15 s.
+ * <p>It logs to the {@link System.Logger} named {@code ticketing}. The {@code Async} calls, renewals and watches take
+ * no thread while they wait, and no callback can delay a renewal. Tomcat's warning about the thread
+ * {@code ticketing-timer} is harmless, because that thread ends within 15 s.
  */
 public sealed class Client implements Locker, AutoCloseable permits MemoryClient {
+    // The methods here only start a call on the backend, which is either real servers or a table in memory. Each kind
+    // of call has its own class, such as Acquisition. Pending runs it, and undoes it if the caller goes away.
     private final Backend backend;
     private final WarnedRuns warnedRuns = new WarnedRuns();
 
-    /** Ends the sleep of calls that are early for their run. */
+    /** Opens when the client is closed. That wakes the calls of {@link #once} that are sleeping until their run. */
     private final CountDownLatch closed = new CountDownLatch(1);
 
     /** The settings of a client that is to be built. */
@@ -42,7 +43,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
         private Path tokenFile;
         private Path caFile;
 
-        /** Null unless it is set. */
+        /** Null for the default, which is to follow only with TLS. */
         private Boolean followsLeader;
 
         private Builder(String... addresses) {
@@ -194,16 +195,20 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     @Override
     public <T, E extends Exception> T withLock(String key, AcquireOptions options, Work<T, E> work)
             throws E, InterruptedException {
+        // A scoped request is renewed even if the options do not ask for it.
         var request = Call.AcquireRequest.starting(key, options, backend.time.now()).scoped();
         Ticket ticket = Pending.await(backend, () -> new Acquisition(backend, request));
         T done;
         try {
+            // This interrupts the work if the lock is lost.
             done = LeaseWatch.run(ticket, work);
         } catch (Throwable failure) {
+            // The release continues in the background. This waits for it only if the JVM is exiting.
             Answers.beforeExit(ticket.startRelease());
             throw failure;
         }
-        // The work is done, so an interrupt must not end this wait. Without an answer the client's own clock decides.
+        // The work is done, so an interrupt must not end this wait. If the release gets no reply, the client's own
+        // clock decides whether the lock was held.
         ReleaseOutcome outcome = ticket.startRelease().exceptionally(unanswered -> null).join();
         if (outcome != ReleaseOutcome.NOT_CURRENT) return done;
         throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
@@ -311,6 +316,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
         if (timeout.isNegative() || timeout.isZero()) {
             throw new IllegalArgumentException("timeout must be positive, not " + timeout);
         }
+        // No grant has token 0, so this release changes nothing. Only a leader replies to it.
         Answers.await(backend.release(Session.READY_KEY, 0, TimeUnit.NANOSECONDS.convert(timeout)));
     }
 
@@ -333,6 +339,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
         }
     }
 
+    /** Starts an acquire outside {@code withLock}. Its options must say how long the lock is needed. */
     private Acquisition startAcquire(String key, AcquireOptions options) {
         return new Acquisition(backend, Call.AcquireRequest.starting(key, options.forBareCall(), backend.time.now()));
     }

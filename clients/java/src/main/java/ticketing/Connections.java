@@ -6,14 +6,20 @@ import java.util.Map;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** Sets up the backend for real servers: a dispatcher, and one connector for each address. */
+/**
+ * Sets up the backend for real servers, and shuts it down when the client closes. That backend is a {@link Dispatcher},
+ * which routes the calls, and a {@link Connector} for each address, which keeps it connected in a thread of its own.
+ *
+ * <p>Nodes are known by an index. The configured addresses come first. After them come the <i>followed</i> ones:
+ * addresses of leaders that a node has announced, and that are not in the client's list.
+ */
 final class Connections {
     static final System.Logger LOG = System.getLogger("ticketing");
 
     /** The maximum number of configured addresses. */
     private static final int ADDRESSES_MAX = 16;
 
-    /** The maximum number of leaders' addresses that a client keeps beside the configured ones. */
+    /** The maximum number of followed addresses. */
     private static final int FOLLOWED_MAX = 8;
 
     private static final Pattern ADDRESS = Pattern.compile("[^/]+:(\\d{1,5})");
@@ -22,10 +28,12 @@ final class Connections {
     private final int configuredCount;
     private final Dispatcher dispatcher;
 
-    /** By the index of their node. The dispatcher's lock guards it. */
+    /** The connectors, by the index of their node. The dispatcher's lock guards this map. */
     private final Map<Integer, Connector> connectors = new HashMap<>();
 
-    /** The client's threads are daemons, so the program could exit before a release is sent. This waits for it. */
+    /**
+     * Makes the JVM's exit wait for releases in flight. The client's threads are daemons, so it would not otherwise.
+     */
     private final Thread exitHook;
 
     private Connections(List<String> addresses, Credentials credentials, int followedMax) {
@@ -35,7 +43,7 @@ final class Connections {
         exitHook = new Thread(() -> dispatcher.releasesEnded().join(), "ticketing-exit");
     }
 
-    /** Checks the addresses, and starts to connect. */
+    /** Checks the addresses, starts to connect, and returns the backend without waiting for a connection. */
     static Backend open(List<String> addresses, Credentials credentials, boolean followsLeader) {
         if (addresses.isEmpty() || addresses.size() > ADDRESSES_MAX) {
             throw new IllegalArgumentException("1 to " + ADDRESSES_MAX + " addresses are needed");
@@ -71,20 +79,22 @@ final class Connections {
         unlessExiting(() -> Runtime.getRuntime().removeShutdownHook(exitHook));
     }
 
-    /** Ends the pause of the connector at {@code index}, or starts one for an address that is new there. */
+    /** Makes the connector at {@code index} dial without its pause, or starts one if none is running there. */
     private void dialNow(int index) {
         Connector running = connectors.get(index);
         if (running != null && !running.isStopped()) {
             running.dialNow();
             return;
         }
-        // The files may have changed long before a leader is followed.
+        // A followed address may be added long after the client was built. The token file or CA file may have changed
+        // since then, so its connector reads them again first.
         boolean isStale = index >= configuredCount;
         var connector = new Connector(dispatcher, index, dispatcher.address(index), new Dialer(credentials), isStale);
         connectors.put(index, connector);
         Threads.background("ticketing-read", connector).start();
     }
 
+    /** Adds or removes a shutdown hook. The JVM refuses both once it is exiting. */
     private static void unlessExiting(Runnable changeOfHooks) {
         try {
             changeOfHooks.run();

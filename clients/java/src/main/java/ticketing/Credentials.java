@@ -6,13 +6,23 @@ import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import javax.net.ssl.SSLContext;
 
-/** What a dial proves and trusts. {@code tls} is null for plain TCP, and a file is null if its value is fixed. */
+/**
+ * What a connection needs to authenticate: the client's auth token, and the TLS context that verifies the server. The
+ * files that they came from are kept too, so that a running client can pick up a rotated token or CA.
+ *
+ * @param tls null for plain TCP
+ * @param tokenFile null if the token did not come from a file
+ * @param caFile null if the TLS context did not come from a file
+ */
 record Credentials(byte[] authToken, SSLContext tls, Path tokenFile, Path caFile) {
     static byte[] readToken(Path file) throws IOException {
         return Input.firstToken(Files.readAllBytes(file));
     }
 
-    /** Reads the files again. One that is being replaced may be missing or empty; the old value then stays. */
+    /**
+     * Returns a copy with the files read again. A file that is being replaced may be missing or empty for a moment, so
+     * an unusable file keeps its old value.
+     */
     Credentials reread() {
         byte[] token = reread(tokenFile, Credentials::readToken, authToken);
         return new Credentials(token, reread(caFile, Tls::trust, tls), tokenFile, caFile);

@@ -7,7 +7,10 @@ import java.util.Arrays;
 import java.util.Map;
 import javax.net.ssl.SSLContext;
 
-/** The variables that the command line reads. An empty variable counts as not set. */
+/**
+ * Reads the settings of {@link Client#fromEnv} from the same variables as the command line. An empty variable counts as
+ * not set. A bad value causes an {@link IllegalArgumentException} that names the variable.
+ */
 record Environment(Map<String, String> variables) {
     /** The addresses of {@code ticketing dev}. */
     static final String[] DEV_ADDRESSES = {"127.0.0.1:5225", "127.0.0.1:5226", "127.0.0.1:5227"};
@@ -28,6 +31,7 @@ record Environment(Map<String, String> variables) {
                 });
     }
 
+    /** Returns the token from its variable or its file, or an empty one if neither is set. Setting both is an error. */
     byte[] authToken() {
         String token = variables.getOrDefault("TICKETING_AUTH_TOKEN", "");
         return read(
@@ -41,7 +45,7 @@ record Environment(Map<String, String> variables) {
                 });
     }
 
-    /** Returns null for plain TCP. */
+    /** Returns a context that trusts the CA file, or null for plain TCP. */
     SSLContext tls() {
         return read("TICKETING_CA", null, path -> Tls.trust(Path.of(path)));
     }
@@ -51,17 +55,18 @@ record Environment(Map<String, String> variables) {
         return read(name, null, Path::of);
     }
 
-    /** Returns null if it is not set. */
+    /** Returns whether to dial leaders outside the list of addresses, or null for the default. */
     Boolean followsLeader() {
         return read("TICKETING_FOLLOW", null, Input::isOn);
     }
 
+    /** Parses the variable {@code name}, or returns {@code otherwise} if it is not set. */
     private <T> T read(String name, T otherwise, Parser<T> parser) {
         String value = variables.getOrDefault(name, "");
         try {
             return value.isEmpty() ? otherwise : parser.parse(value);
         } catch (IOException | GeneralSecurityException | IllegalArgumentException bad) {
-            // The message of a file's exception is only its path.
+            // The message of an IOException is often only the path, so include the exception's type.
             String cause = bad instanceof IOException ? "cannot read it: " + bad : bad.getMessage();
             throw new IllegalArgumentException(name + " is \"" + value + "\": " + cause, bad);
         }

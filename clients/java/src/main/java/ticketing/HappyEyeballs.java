@@ -11,27 +11,31 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 
 /**
- * One dial, which tries the addresses of a name side by side, as in RFC 8305.
+ * Connects to whichever IP address of a host name works first, as in RFC 8305. {@link Dialer} creates one of these for
+ * each dial. Here an <i>attempt</i> is the try to connect to one IP address.
  *
- * <p>Handles: a first address that never replies, and would delay every dial. Unlike in the RFC, an attempt includes
- * the handshake, because a frozen server or a proxy without a backend still accepts connections.
+ * <p>Handles: a first address that never replies, and would delay every dial. The second attempt starts 250 ms after
+ * the first, while that continues. The first to succeed wins, and the others' sockets are closed.
+ *
+ * <p>Unlike in the RFC, an attempt includes the handshake, because a frozen server or a proxy without a backend still
+ * accepts connections.
  */
 final class HappyEyeballs {
     /** The time limit in ns for connecting to a resolved name, TLS and the handshake included. */
     private static final long CONNECT_TIMEOUT = 5_000_000_000L;
 
-    /** The ns between the starts of two attempts. With many addresses it is less, so all start in half of the time. */
+    /** The ns between the starts of two attempts. It shrinks with many addresses, so that all start within 2.5 s. */
     private static final long ATTEMPT_DELAY = 250_000_000L;
 
     /** The maximum number of addresses that one dial tries. */
     private static final int ADDRESSES_MAX = 64;
 
-    /** Runs in a thread of its own, and fails when its socket is closed. */
+    /** Connects {@code tcp} to one address. It runs in a thread of its own, and is stopped by closing that socket. */
     interface Attempt {
         Dialer.Connection connect(Socket tcp, InetAddress to) throws DialException;
     }
 
-    /** One of the two is null. */
+    /** The end of one attempt. Either the connection or the failure is null. */
     private record Result(Dialer.Connection connection, DialException failure) {}
 
     private final BlockingQueue<Result> results = new LinkedBlockingQueue<>();
@@ -41,7 +45,10 @@ final class HappyEyeballs {
 
     private boolean isStopped;
 
-    /** Returns the first connection to one of {@code resolved}, which are the addresses of {@code name}. */
+    /**
+     * Returns the first connection to one of {@code resolved}, which are the addresses of {@code name}. It blocks until
+     * an attempt succeeds, all have failed, or the time limit has passed.
+     */
     Dialer.Connection race(String name, InetAddress[] resolved, Attempt attempt) throws DialException {
         Queue<InetAddress> untried = alternateFamilies(resolved);
         long delay = Math.min(ATTEMPT_DELAY, CONNECT_TIMEOUT / 2 / untried.size());
@@ -50,12 +57,13 @@ final class HappyEyeballs {
         DialException failure = null;
         try {
             for (long left = CONNECT_TIMEOUT; unfinished > 0 && left > 0; left = deadline - System.nanoTime()) {
+                // Each round starts one attempt. It ends after the delay, or as soon as any attempt ends.
                 if (!untried.isEmpty()) start(attempt, untried.remove());
                 Result result = results.poll(untried.isEmpty() ? left : delay, TimeUnit.NANOSECONDS);
                 if (result == null) continue;
                 if (result.connection != null) return keep(result.connection);
                 unfinished--;
-                // A reply explains more than silence.
+                // Report the most telling failure: a TLS or protocol error explains more than an unreachable address.
                 if (failure == null || result.failure.reason.kind() != DisconnectReason.Kind.LOST) {
                     failure = result.failure;
                 }
@@ -68,12 +76,13 @@ final class HappyEyeballs {
         throw failure != null ? failure : new DialException(DisconnectReason.Kind.LOST, name + ": no answer");
     }
 
-    /** Fails the attempts in progress, and all later ones. */
+    /** Fails the attempts in progress, and all later ones, by closing their sockets. */
     synchronized void stop() {
         isStopped = true;
         sockets.forEach(Dialer::close);
     }
 
+    /** Protects the winner's socket from {@link #stop}. */
     private synchronized Dialer.Connection keep(Dialer.Connection winner) {
         sockets.remove(winner.tcp());
         return winner;
@@ -94,7 +103,10 @@ final class HappyEyeballs {
         Threads.background("ticketing-dial", connect).start();
     }
 
-    /** Keeps the resolver's order within IPv6 and IPv4, so a family that does not work costs a single delay. */
+    /**
+     * Orders the addresses so that IPv6 and IPv4 alternate, with the resolver's order within each. A family that does
+     * not work then costs only one delay.
+     */
     private static Queue<InetAddress> alternateFamilies(InetAddress[] resolved) {
         Queue<InetAddress> preferred = new ArrayDeque<>();
         Queue<InetAddress> others = new ArrayDeque<>();

@@ -4,45 +4,53 @@ import java.nio.ByteBuffer;
 import java.util.List;
 
 /**
- * The signs of life in both directions of a session on which an acquire or a watch waits. All methods need the
- * dispatcher's lock. It handles:
+ * Checks both directions of a {@link Session} while an acquire or a watch waits on it. A timer <i>ticks</i> every
+ * 500 ms, and marks a frame as due. The session then writes it through {@link #put}. All methods need the dispatcher's
+ * lock.
+ *
+ * <p>There are three frames, each for one fault:
  *
  * <ul>
- *   <li>A frozen client, whose acquires would each block their key for a lease. It pings, so the server can drop them.
- *   <li>A connection that died without a reset, as when a firewall has forgotten it. Pings have no reply, so a quiet
- *       connection repeats its hello as a probe. A server at level 4 answers that at once, without a commit
- *       and whatever the identity's rights. At level 1 the probes of {@link Level1} do this job.
- *   <li>A false alarm, which would fail the calls that do not retry. Any received byte counts as an answer, so a server
- *       with a backlog keeps its connection. The silence is counted in ticks, so a pause of this process counts as one.
- *   <li>An outdated connection whose machine was reset. It would never announce that its node now leads, so it gets one
- *       keep-alive, which that machine answers with a reset. Not at once: a former leader may be closing the
- *       connection, and a reset could discard its refusals.
- *   <li>A keep-alive that is never acknowledged. The kernel then stops its own probes, and keeps the dead connection
- *       for minutes, until its node may lead again. So a connection that is still outdated, silent and idle 5 s later
- *       is replaced. That is safe: it has no call to lose, and a healthy node would have announced the new leader.
+ *   <li>A <i>ping</i> shows the server that the client is alive, and has no reply. When the pings stop, the server
+ *       drops the client's queued acquires. Otherwise each acquire of a frozen client would block its key for a lease.
+ *   <li>A <i>probe</i> finds a connection that died without a reset, as when a firewall has forgotten it. After 3 s
+ *       without a byte, the session repeats its hello, the request for the protocol level. A server at level 4 replies
+ *       at once, without a commit and whatever the identity's rights. After another 5 s of silence the connection is
+ *       replaced. At level 1 the probes of {@link Level1} do this job.
+ *   <li>A <i>keep-alive</i> tests an idle session that is <i>outdated</i>: its last announcement names a former leader
+ *       (see {@link Routes}). If its machine has rebooted, this dead connection would never announce that its node now
+ *       leads. That machine answers the keep-alive with a reset, and the client reconnects.
  * </ul>
+ *
+ * <p>A false alarm would fail the calls that do not retry. So any received byte counts as a reply, and a server that is
+ * only overloaded keeps its connection. Silence is counted in ticks, so a long pause of this process counts as only
+ * one.
  */
 final class Heartbeat {
     /** The ns between two ticks, and so between two pings. The server drops waiters after 3 s of silence. */
     private static final long TICK = 500_000_000L;
 
-    /** The quiet ticks before a probe, which takes the place of a ping: 3 s. Every probe costs the leader a write. */
+    /** The quiet ticks before a probe replaces a ping: 3 s. Probes are rare because each costs the leader a write. */
     private static final int PROBE_AFTER_TICKS = 6;
 
-    /** The same for the first request after an idle time, during which the connection may have died. */
+    /** The quiet ticks before the first probe after an idle time, during which the connection may have died: 1 s. */
     private static final int FIRST_PROBE_AFTER_TICKS = 2;
 
-    /** The ticks for which the answer is awaited: 5 s, as long as a release is tried. */
+    /** The ticks to wait for a byte after a probe or a keep-alive: 5 s, as long as a release is retried. */
     private static final int REPLY_TICKS = 10;
 
     private final Session session;
     private final Time time;
     private final Dispatcher dispatcher;
+    /** True while the next tick is scheduled. */
     private boolean isTicking;
+    /** True from the ping before an acquire until a tick finds no acquire waiting. */
     private boolean isPinging;
+    // These three mark the frames that wait for the session's next write.
     private boolean isPingDue;
     private boolean isProbeDue;
     private boolean isKeepAliveDue;
+    /** The ticks since the last received byte. {@link #start} sets it ahead, so that the first probe comes sooner. */
     private int quietTicks;
     private Time.Timer keepAliveTimer;
 
@@ -55,7 +63,10 @@ final class Heartbeat {
         this.dispatcher = dispatcher;
     }
 
-    /** Appends a ping unless the session pings anyway, and starts the heartbeat. */
+    /**
+     * Starts the heartbeat for an acquire, and appends a ping unless the session is already pinging. The server only
+     * drops the acquires of a silent client after it has received a first ping.
+     */
     void beforeAcquire(ByteBuffer out) {
         if (session.isLevel4 && !isPinging) {
             isPinging = true;
@@ -64,7 +75,7 @@ final class Heartbeat {
         start();
     }
 
-    /** Notes a request whose reply may take long. */
+    /** Starts the ticks, for a request whose reply may take long. Below protocol level 4 it does nothing. */
     void start() {
         if (isTicking || !session.isLevel4) return;
         isTicking = true;
@@ -72,12 +83,17 @@ final class Heartbeat {
         time.after(TICK, this::tick);
     }
 
+    /** Notes that bytes have arrived, so the connection is alive. */
     void received() {
         quietTicks = 0;
         isSilent = false;
     }
 
-    /** Writes a keep-alive after one tick, if the session is idle then. */
+    /**
+     * Handles a session that has become outdated. The keep-alive follows after one tick, if the session is idle then.
+     * It is not sent at once, because a former leader may be closing the connection, and a reset could discard its
+     * refusals.
+     */
     void scheduleKeepAlive() {
         cancelKeepAlive();
         isSilent = true;
@@ -92,7 +108,10 @@ final class Heartbeat {
         return isPingDue || isProbeDue || isKeepAliveDue;
     }
 
-    /** Appends the frame that is due. The {@code H} for a probe needs no bookkeeping: a server may push one anyway. */
+    /**
+     * Appends at most one due frame: a probe also serves as a ping, and either serves as a keep-alive. The reply to a
+     * probe is not tracked, because it only states the protocol level, which a server may send at any time.
+     */
     void put(ByteBuffer out) {
         if (isProbeDue) Frames.putRelease(out, 0, Frames.keyBytes(Frames.HELLO_KEY));
         else if (isPingDue) Frames.putPing(out);
@@ -103,17 +122,27 @@ final class Heartbeat {
     private void sendKeepAlive() {
         isKeepAliveDue = session.isIdle();
         if (isKeepAliveDue) replaceIfStillSilent(REPLY_TICKS);
+        // With no calls to send, the session writes only what is due.
         session.write(List.of());
     }
 
+    /**
+     * Replaces the session if it is still outdated, silent and idle after {@code ticksLeft} more ticks.
+     *
+     * <p>Handles: a keep-alive that is never acknowledged. The kernel then stops its own probes, and keeps the dead
+     * connection for minutes, by which time its node may lead again. Replacing it is safe: it has no call to lose, and
+     * a healthy node would have announced the new leader.
+     */
     private void replaceIfStillSilent(int ticksLeft) {
         if (!isSilent) return;
         if (ticksLeft > 0) keepAliveTimer = time.after(TICK, () -> replaceIfStillSilent(ticksLeft - 1));
         else if (session.isIdle()) dispatcher.replaceIfOutdated(session);
     }
 
+    /** Sends a ping or a probe, or gives up a connection that ignored the probe. The ticks end when nothing waits. */
     private void tick() {
         boolean hasAcquires = !session.acquires().isEmpty();
+        // A watch blocks no key, so it needs probes but no pings.
         isPinging = isPingDue = hasAcquires;
         isTicking = session.endReason == null && (hasAcquires || session.queries.hasWatches());
         if (!isTicking) return;

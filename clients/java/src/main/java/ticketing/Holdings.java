@@ -6,10 +6,12 @@ import java.util.List;
 import java.util.Map;
 
 /**
- * The leases that a client holds. All methods need the backend's lock.
+ * The leases that a client holds, by key. They show when a call waits for a key that its own client holds. All methods
+ * need the backend's lock.
  *
- * <p>Handles: a wait for a key that the client holds itself, which may be a deadlock. It is reported and not refused,
- * because the threads of one client may also take turns with a key.
+ * <p>Handles: a nested acquire of the same key, which is a deadlock because locks are not reentrant. The client logs a
+ * warning, and adds a note to the timeout. It does not refuse the call, because the threads of one client may also take
+ * turns with a key.
  */
 final class Holdings {
     /** The ns that a call waits behind one lease before the warning. Threads that take turns rarely hold a key that long. */
@@ -18,6 +20,7 @@ final class Holdings {
     private static final String OWN_KEY_NOTE = "; this client holds the key itself, perhaps in another thread."
             + " If the call is nested inside that lock: locks are not reentrant";
 
+    /** The leases of each key, oldest first. No list is empty. */
     private final Map<String, List<Lease>> leases = new HashMap<>();
 
     boolean isEmpty() {
@@ -33,7 +36,7 @@ final class Holdings {
         if (ofKey != null && ofKey.remove(lease) && ofKey.isEmpty()) leases.remove(lease.grant.key());
     }
 
-    /** Logs a warning, once for each lease, if the call keeps waiting for one. */
+    /** Logs a warning if the call is still waiting behind the same lease after 30 s. Each lease causes only one. */
     void warnIfBlocked(Call.Acquire call, Time time) {
         Lease own = blocking(call.request);
         if (own == null) return;
@@ -41,13 +44,13 @@ final class Holdings {
         call.answer.whenComplete((grant, failure) -> warning.cancel());
     }
 
-    /** Returns the failure of a request, in which a timeout names the key, and says whether this client holds it. */
+    /** Adds the key to a timeout's message, and a note if this client holds that key. Other failures are unchanged. */
     Throwable explain(Call.AcquireRequest request, Throwable failure) {
         if (!Answers.hasReason(failure, TicketingException.Reason.TIMEOUT)) return failure;
         return TicketingException.timeout(request.key(), blocking(request) == null ? "" : OWN_KEY_NOTE);
     }
 
-    /** Returns a lease that cannot share its key with the request, or null. */
+    /** Returns a lease of this client that the request must wait for, because one of the two is exclusive, or null. */
     private Lease blocking(Call.AcquireRequest request) {
         List<Lease> ofKey = leases.get(request.key());
         if (ofKey == null || request.isImmediate()) return null;

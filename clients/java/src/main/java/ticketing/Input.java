@@ -22,11 +22,14 @@ final class Input {
     /** Each is an opening and a closing quote. Word processors make the last two. */
     private static final List<String> QUOTES = List.of("\"\"", "''", "\u201c\u201d", "\u2018\u2019");
 
+    /** Matches a line that may or may not be a token: {@code #k3J9x}, {@code token # text}, or a code block's fence. */
     private static final Pattern AMBIGUOUS = Pattern.compile("^#|^```|[ \t]#");
 
     private Input() {}
 
-    /** Returns the first token in the contents of a token file. */
+    /**
+     * Returns the first token in the contents of a token file. One bad line refuses the file, even after that token.
+     */
     static byte[] firstToken(byte[] file) {
         String text = text(file);
         if (text == null) {
@@ -52,10 +55,10 @@ final class Input {
         return first.getBytes(StandardCharsets.UTF_8);
     }
 
-    /** Returns the token in a variable. */
+    /** Returns the token in the value of an environment variable, without surrounding blanks and quotes. */
     static byte[] token(String value) {
         String token = clean(value);
-        // A value of only spaces or quotes stays as it is, so that it cannot pass for no token.
+        // A value of only spaces or quotes stays as it is. Cleaning it would turn a mistake into "no token".
         return (token.isEmpty() ? value : token).getBytes(StandardCharsets.UTF_8);
     }
 
@@ -67,7 +70,7 @@ final class Input {
                 .toArray(String[]::new);
     }
 
-    /** Returns whether a switch is on. */
+    /** Parses a boolean setting. */
     static boolean isOn(String value) {
         return switch (clean(value).toLowerCase(Locale.ROOT)) {
             case "true", "yes", "on", "1" -> true;
@@ -82,12 +85,19 @@ final class Input {
         return text == null ? file : text.getBytes(StandardCharsets.UTF_8);
     }
 
+    /**
+     * Returns whether a line is a comment, such as {@code # text} or {@code #####}. A marker is not enough, because a
+     * secret such as {@code ;k3J9x} may begin with one.
+     */
     private static boolean isComment(String line) {
         boolean isMarked = line.startsWith("#") || line.startsWith(";") || line.startsWith("//");
         return isMarked && (has(line, "\\p{IsWhite_Space}") || !has(line, "\\p{IsAlphabetic}\\p{N}"));
     }
 
-    /** Decodes UTF-8, or UTF-16 if a byte order mark says so, and ends each line with \n. Returns null if that fails. */
+    /**
+     * Decodes UTF-8, or UTF-16 if there is a byte order mark, and converts all line endings to \n. Returns null if the
+     * bytes are not valid text.
+     */
     private static String text(byte[] file) {
         int mark = file.length < 2 ? 0 : ByteBuffer.wrap(file).getChar();
         Charset encoding = mark == 0xfeff || mark == 0xfffe ? StandardCharsets.UTF_16 : StandardCharsets.UTF_8;
@@ -107,11 +117,12 @@ final class Input {
         return isQuoted ? strip(text.substring(1, last), BLANKS) : text;
     }
 
-    /** {@code characters} is the inside of a regular expression's character class, here and below. */
+    /** Removes these characters from both ends. {@code characters} is the inside of a regex character class. */
     private static String strip(String text, String characters) {
         return text.replaceAll("^[" + characters + "]+|[" + characters + "]+\\z", "");
     }
 
+    /** Returns whether the text contains any of these characters, which are given as for {@link #strip}. */
     private static boolean has(String text, String characters) {
         return Pattern.compile("[" + characters + "]").matcher(text).find();
     }

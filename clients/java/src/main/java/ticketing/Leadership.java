@@ -12,6 +12,7 @@ public final class Leadership implements AutoCloseable {
 
     Leadership(Ticket ticket) {
         this.ticket = ticket;
+        // Another thread may resign while the leader's work runs, so a release must stop that work too.
         ticket.lease.signalsRelease = true;
     }
 

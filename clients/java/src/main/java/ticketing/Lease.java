@@ -7,75 +7,98 @@ import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 
-/** A grant from its delivery until its release or loss: the deadline, renewal and the lost signal. */
+/**
+ * The state behind a {@link Ticket}, from the grant until its release or loss. It counts the lease on the client's
+ * clock, sends renewals and the release, and gives the <i>lost signal</i>, which tells the work to stop.
+ *
+ * <p>A renewed lock counts as lost one <i>margin</i> before its lease ends, so that the work has time to stop. With the
+ * default lease of 30 s, the margin is 10 s: a renewal is due after 6.7 s, and if none succeeds, the signal comes after
+ * 20 s. A lock without automatic renewal has no margin. A <i>maximum hold</i>, set by the caller or by the server for
+ * the identity, limits the lock however often it is renewed. A loss is final, because the work may already have acted
+ * on it.
+ *
+ * <p>{@link #left} decides when the signal is due, and {@link Renewer} decides when to renew. The backend's lock
+ * guards the fields that are not volatile. Times are in ns.
+ */
 final class Lease {
-    /** The interval in ns at which the clock is read. Timers stop while the machine sleeps, it doesn't. */
+    /** The maximum time between two readings of the clock. Timers stop while the machine sleeps, but leases do not. */
     static final long LEASE_CHECK_INTERVAL = 1_000_000_000L;
 
     private final Backend backend;
 
-    /** Is replaced by each renewal. The backend's lock guards it, and all below. */
+    /** The grant, with the start of its current lease. Each renewal replaces it. */
     volatile Grant grant;
 
-    /** Is completed once, and never after a release. What depends on it runs under the lock, and must not wait. */
+    /**
+     * The lost signal. It is completed once, and never after a release. Its callbacks run under the lock, and must not
+     * block.
+     */
     final CompletableFuture<Loss> loss = new CompletableFuture<>();
 
+    /** The lost signal as the program sees it. */
     final Signal lost = new Signal(loss, this::check);
 
-    /** Is told of the loss too. It can be replaced, so that the lease does not keep a former owner reachable. */
+    /**
+     * Reports the loss to a set of keys that this lease belongs to. Unlike a callback on {@link #loss}, it can be
+     * replaced, so the lease does not keep a former listener reachable.
+     */
     Consumer<Loss> lossListener = reason -> {};
 
-    /** The time of the lost signal, as of the last reading of the clocks. */
+    /** When the lost signal is due, as last computed by {@link #left}. */
     private long lostAt;
 
-    /** The start of the margin, likewise. It is before {@code lostAt} only while the signal waits for a renewal. */
+    /** When the margin begins. This is before {@code lostAt} only while the signal waits for a late renewal. */
     private volatile long marginAt;
 
+    /** The explanation for logs and errors. Its first value is for a loss that only the release's reply reveals. */
     private volatile String whyLost = "the server no longer had it";
 
     private Time.Timer pollTimer;
 
-    /** Null unless it is renewed automatically. */
+    /** Null unless the lease is renewed automatically. */
     private Renewer renewer;
 
     /** True once the program has asked for a renewal while it held the lock, whatever the reply. */
     private boolean isRenewedByHand;
 
-    /** True once the server reported the identity's maximum hold. */
+    /** True if the last renewal was shorter than requested, which means that the identity's maximum hold is reached. */
     private boolean isCapped;
 
-    /** The caller's maximum hold in ns, which counts from {@code heldSince}. */
+    /** The caller's maximum hold, which counts from {@code heldSince}. */
     private long maxHold = AcquireOptions.FOREVER.toNanos();
 
     private ClockReading heldSince;
 
-    /** The ns after {@code heldSince} at which the first work budget has passed. */
+    /** The time after {@code heldSince} at which the work has had one full work budget. */
     private long firstBudgetEnd;
 
-    /** The renewals that have no answer. */
+    /** The renewals in flight. */
     private final Set<CompletableFuture<?>> renewals = new HashSet<>();
 
-    /** True once it is lost or given up. */
+    /** True once the lock is lost, or the client has stopped keeping it. */
     private volatile boolean isEnded;
 
+    /** True unless the lock is shared, or is one of several permits. */
     boolean isExclusive;
 
     private boolean hasWarnedOfWaiter;
 
+    /** The outcome of the release, or null until one has started. */
     volatile CompletableFuture<ReleaseOutcome> released;
 
     /** True if a release gives the lost signal first, because work would otherwise continue beside the next holder. */
     volatile boolean signalsRelease;
 
-    /** True once the work of {@code withLock} or {@code once} has started under it. */
+    /** True once the work of {@code withLock} or {@code once} has started under this lease. */
     volatile boolean isBlock;
 
-    /** This needs the backend's lock. */
+    /** Starts to count the lease. This needs the backend's lock. */
     Lease(Grant grant, Backend backend) {
         this.grant = grant;
         this.backend = backend;
         heldSince = grant.since();
         backend.holdings.add(this);
+        // The in-memory backend ends a lease in this way.
         grant.expired().thenRun(this::expire);
         pollClock();
     }
@@ -86,16 +109,23 @@ final class Lease {
         }
     }
 
-    /** Returns whether the lost signal is due. This is for the client's own use, and lets a renewal's try continue. */
+    /**
+     * Returns whether the lock is lost, for the client's own use. Unlike {@link #check}, it lets the signal wait for a
+     * late renewal.
+     */
     boolean isLost() {
         return remaining().isZero() && loss.isDone();
     }
 
-    /** Returns whether it is lost, to a program that is about to act on the answer. Inside the margin it always is. */
+    /**
+     * Returns whether the lock is lost, to a program that is about to act on the result. Inside the margin it always
+     * is, even if a late renewal is in flight, because the program's next step could outlast the lease.
+     */
     boolean check() {
+        // Programs check before every step, so the usual case takes no lock.
         if (backend.time.now() >= marginAt) {
             synchronized (backend) {
-                // A renewal may have moved the margin since the last reading.
+                // left() recomputes marginAt, which a renewal may have moved.
                 if (left() > 0 && backend.time.now() >= marginAt) expire();
             }
         }
@@ -107,6 +137,7 @@ final class Lease {
         return loss.isDone() && loss.join() != Loss.RELEASED;
     }
 
+    /** Runs when the ticket is garbage collected. */
     void warnIfHeld() {
         if (!isEnded) Threads.warn("the ticket of " + grant.key() + " was garbage collected without a release");
     }
@@ -115,18 +146,23 @@ final class Lease {
         return new LockLostException(reason, grant.key(), whyLost);
     }
 
+    /** Returns the error for a renewal after the lock was lost or released. */
     private TicketingException notHeldException() {
         if (isLostBeforeRelease()) return lossException(TicketingException.Reason.LEASE_OVER);
         String message = "the lock " + grant.key() + " is not held";
         return new TicketingException(TicketingException.Reason.LEASE_OVER, message, "it was released");
     }
 
+    /**
+     * Starts the release, or returns the one that has already started. After a loss the outcome is {@code NOT_CURRENT},
+     * whatever the server replies.
+     */
     CompletableFuture<ReleaseOutcome> startRelease() {
         synchronized (backend) {
             if (released != null) return released;
-            // An expiry before this moment is a loss, which no answer may hide.
+            // An expiry before this moment is a loss, and no reply may hide it.
             boolean isLost = left() == 0;
-            // The loss may have released it, as one of several keys.
+            // If left() has just signalled a loss, an unfinished lockAll has released all its keys, including this one.
             if (released != null) return released;
             endLocally();
             if (!isLost && signalsRelease) loss.complete(Loss.RELEASED);
@@ -152,7 +188,7 @@ final class Lease {
         return reply;
     }
 
-    /** Starts a renewal that the program has asked for. */
+    /** Starts a renewal that the program has asked for, and notes that for {@link #explainExpiry}. */
     CompletableFuture<Duration> renewByHand() {
         synchronized (backend) {
             // A first renewal that comes after the expiry does not count.
@@ -161,6 +197,9 @@ final class Lease {
         }
     }
 
+    /**
+     * Sends one renewal, which is retried for as long as the lock is held. The result is the time that then remains.
+     */
     CompletableFuture<Duration> renewOnce() {
         synchronized (backend) {
             long left = left();
@@ -174,7 +213,7 @@ final class Lease {
             renewal.whenComplete(
                     (renewed, failure) -> {
                         renewals.remove(renewal);
-                        // A ticket that has ended stays so, whatever the answer.
+                        // A lock that was lost or released stays so, whatever the reply.
                         if (left() > 0) applyRenewal(renewed, seconds, failure);
                         if (isEnded) result.completeExceptionally(notHeldException());
                         else if (failure != null) result.completeExceptionally(failure);
@@ -184,6 +223,7 @@ final class Lease {
         }
     }
 
+    /** Extends the lease after a success, and loses the lock after a refusal. Any other failure changes nothing. */
     private void applyRenewal(Backend.Renewal renewed, int askedSeconds, Throwable failure) {
         if (failure == null) {
             grant = grant.renewed(renewed);
@@ -195,16 +235,22 @@ final class Lease {
 
     // All below needs the backend's lock.
 
-    /** Returns the ns that remain. It also records an expiry, so a later confirmation cannot revive the lock. */
+    /**
+     * Returns the time until the lease or the maximum hold ends, including the margin, or 0 if the lock is lost or
+     * released. It also updates {@code lostAt} and {@code marginAt}, and gives the lost signal if that is due. So a
+     * renewal's reply that arrives later cannot revive the lock.
+     */
     long left() {
         if (isEnded) return 0;
         ClockReading now = backend.time.read();
         long left = Math.min(grant.remaining(now), maxHoldLeft(now));
         long lostIn = left - grant.margin();
         boolean isAtMaxHold = isAtMaxHold(now);
-        // The grant promised time for one work budget, so the margin must not cut into that in a block, or at a maximum hold.
+        // The grant promised one full work budget. So the margin must not cut into that budget in withLock or once, or
+        // at a maximum hold. With a budget of 6 s and a maximum hold of 8 s, the signal comes after 6 s, not 4 s.
         if (isBlock || isAtMaxHold) lostIn = Math.max(lostIn, firstBudgetEnd - now.since(heldSince));
         marginAt = now.awake() + Math.min(left, lostIn);
+        // After a pause of the process, let the signal wait for one renewal. At a maximum hold that would add nothing.
         if (renewer != null && !isAtMaxHold) lostIn = Math.max(lostIn, renewer.signalDelay(now));
         lostIn = Math.min(left, lostIn);
         lostAt = now.awake() + lostIn;
@@ -220,11 +266,12 @@ final class Lease {
         heldSince = backend.time.read();
         startFirstBudget(options);
         renewer = new Renewer(this, backend, options);
-        // The next check starts it, so a ticket that is released before then needs no timer for renewal.
+        // The next poll of the clock starts the renewer, so a ticket that is released within a second needs no timer
+        // for renewal. Poll now only if a renewal or the signal is due before then.
         if (Math.min(renewalDueIn(), lostAt - backend.time.now()) <= LEASE_CHECK_INTERVAL) pollClock();
     }
 
-    /** Counts the first work budget from now. */
+    /** Notes that the work starts now, so its first work budget counts from here. That is at least the margin. */
     void startFirstBudget(AcquireOptions options) {
         firstBudgetEnd = backend.time.read().since(heldSince) + Math.max(options.workBudget().toNanos(), grant.margin());
     }
@@ -233,7 +280,7 @@ final class Lease {
         if (renewer != null) renewer.stop();
     }
 
-    /** Returns the ns until a renewal is due, or until the end if no renewal would add anything. */
+    /** Returns the time until a renewal is due. At a maximum hold none is, and it returns the time that is left. */
     long renewalDueIn() {
         long left = left();
         ClockReading now = backend.time.read();
@@ -244,12 +291,12 @@ final class Lease {
         return maxHold - now.since(heldSince);
     }
 
-    /** Returns whether the lease reaches a maximum hold. */
+    /** Returns whether the current lease already reaches a maximum hold, so that a renewal would add nothing. */
     private boolean isAtMaxHold(ClockReading now) {
         return isCapped || grant.endsIn(now) >= maxHoldLeft(now);
     }
 
-    /** Stops all that keeps or observes the lock, without releasing it. */
+    /** Stops this lease's timers, renewals and watch. It sends no release, and gives no lost signal. */
     void endLocally() {
         isEnded = true;
         backend.holdings.remove(this);
@@ -258,13 +305,15 @@ final class Lease {
         for (CompletableFuture<?> renewal : List.copyOf(renewals)) renewal.cancel(false);
     }
 
+    /** Loses the lock because its time has run out, and reports whether the lease or a maximum hold was the limit. */
     private void expire() {
         if (isEnded) return;
-        // A test can end a lease in memory before the maximum hold.
+        // MemoryClient.expire can end a lease before the maximum hold that it would have reached.
         boolean isEarly = grant.expired().isDone() && maxHoldLeft(backend.time.read()) > 0;
         lose(!isEarly && isAtMaxHold(backend.time.read()) ? Loss.MAX_HOLD : Loss.EXPIRED);
     }
 
+    /** Logs the loss, gives the lost signal, and ends the lease. */
     private void lose(Loss reason) {
         isEnded = true;
         String detail = reason == Loss.EXPIRED ? explainExpiry() : null;
@@ -277,15 +326,18 @@ final class Lease {
 
     /** Returns the cause of an expiry or its remedy, or null if neither is known. */
     private String explainExpiry() {
+        // withLock always asks for renewal, so it lacks a renewer only if the leader is below protocol level 4.
         if (renewer == null && isBlock) return "the leader cannot renew a lease: finish upgrading the servers";
         // A program may renew by hand so that a stall frees the key. Automatic renewal would defeat that.
         if (renewer == null && isRenewedByHand) return null;
         if (renewer == null) return "use AcquireOptions.withRenew() for work that can outlast its lease";
-        // After a pause or a close, a node that happens to be down is not the cause.
+        // Blame the cluster only if a renewal got no reply. After a pause of the process, or after the client was
+        // closed, a node that happens to be down is not the cause.
         TicketingException obstacle = renewer.isUnanswered() ? backend.obstacle() : null;
         return obstacle == null ? null : obstacle.getMessage();
     }
 
+    /** Logs, at most once, that a call of the same client is waiting for this lease. See {@link Holdings}. */
     void warnOfWaiter(String warning) {
         if (!isEnded && !hasWarnedOfWaiter) Threads.warn(warning);
         hasWarnedOfWaiter = true;
@@ -296,6 +348,7 @@ final class Lease {
         Threads.warn("the lock " + grant.key() + " was lost under token " + token + ": " + whyLost);
     }
 
+    /** Gives the lost signal if it is due. Otherwise it schedules the next poll, and starts the renewer. */
     private void pollClock() {
         if (pollTimer != null) pollTimer.cancel();
         if (left() == 0) return;

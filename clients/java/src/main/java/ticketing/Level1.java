@@ -5,19 +5,23 @@ import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * Adapts a session to a leader at protocol level 1, which has no claims and no renewal. A leader that offers level 2 or 3
- * is treated the same. All methods need the dispatcher's lock.
+ * Adapts a {@link Session} to a leader at protocol level 1, which has only plain locks: no claims, labels or renewal. A
+ * leader that offers level 2 or 3 is treated the same. All methods need the dispatcher's lock.
  *
- * <p>Its grant does not report how long it waited, so the lease counts from the latest moment that is surely before
- * the grant. The server decides in the order in which it answers. So if a release is answered before the grant, it was
- * also sent before the grant. While an acquire waits and no release is in flight anyway, a probe is sent each second: a
- * release of token 0, which changes nothing.
+ * <p>A grant at that level does not report how long it waited. Counting its lease from the request would waste the
+ * whole wait. So while an acquire waits, the session sends a <i>probe</i> each second, unless a release is in flight
+ * anyway. A probe is a release of token 0, which changes nothing.
+ *
+ * <p>The server replies in the order in which it decides. So if the reply to a release arrives before the grant, that
+ * release was sent before the lock was granted. Suppose that an acquire is sent at 0 s, probes at 1, 2 and 3 s get
+ * their replies, and the grant arrives at 3.4 s. The lease then counts from 3 s.
  */
 final class Level1 {
     private static final long PROBE_INTERVAL = 1_000_000_000L;
 
     private final Session session;
     private final Time time;
+    /** True while the timer for the next probe is set. */
     private boolean isProbing;
 
     Level1(Session session, Time time) {
@@ -39,7 +43,10 @@ final class Level1 {
         return backend.release(grant.key(), grant.token());
     }
 
-    /** Appends an acquire without its claim and its label, if the node needs that. Returns whether it did. */
+    /**
+     * Appends an acquire without its claim and its label, if the session is below level 4, and starts the probes.
+     * Returns false if the session is at level 4, where the caller must write the request itself.
+     */
     boolean put(ByteBuffer out, Call.Acquire call, int wait) {
         if (session.isLevel4) return false;
         putAcquire(out, wait, call.request.leaseSeconds(), call.owner, call.keyBytes);
@@ -48,14 +55,18 @@ final class Level1 {
         return true;
     }
 
-    /** Returns the grant for an acquire without a claim. It is a plain lease, even if the call would have liked to renew it. */
+    /**
+     * Returns the grant for an acquire that was sent without a claim. Its lease counts from the newest release that got
+     * a reply, or from the acquire if that was sent later. It is never renewed, even for {@code withLock}.
+     */
     Grant grant(Call.Acquire call, long token) {
         ClockReading since = session.hasAnsweredSince(call.sentAt) ? session.answered : call.sentAt;
         return call.request.unrenewed().grant(token, OptionalInt.empty(), since, null);
     }
 
+    /** Sends a probe each second, for as long as an acquire without a claim is waiting. */
     private void keepProbing() {
-        // A level never falls, so an acquire without a claim is among the oldest.
+        // A session's level never falls, so if any acquire lacks a claim, the oldest one does.
         isProbing = session.endReason == null && session.acquires().stream().limit(1).anyMatch(call -> !call.isClaimed);
         if (!isProbing) return;
         session.probe();

@@ -9,9 +9,13 @@ import java.util.Objects;
 import java.util.regex.MatchResult;
 import java.util.regex.Pattern;
 
-/** What a {@link MemoryTable} knows of jobs besides their records. All methods need its lock. */
+/**
+ * The in-memory client's stand-in for what a cluster knows about jobs: which run a schedule names, how many attempts a
+ * run has had, and each job's last success. The records of runs are sticky locks, so {@link MemoryTable} keeps those.
+ * Results are the attributes that a server would reply with. All methods need the table's lock.
+ */
 final class MemoryJobs {
-    /** The seconds by which a call may come before its minute, as on a server. */
+    /** A call this many seconds before a full minute already belongs to that minute, as on a server. */
     private static final int EARLY_SECONDS_MAX = 15;
 
     /** The schedules that a server accepts in place of five fields. */
@@ -20,17 +24,20 @@ final class MemoryJobs {
 
     private static final Pattern FIELD = Pattern.compile("\\P{IsWhite_Space}+");
 
+    /** The id of a run, and how many times it has begun. */
     private record Attempt(String id, int number) {}
 
-    /** By key, the latest attempt if it has left no record. */
+    /** Each job's latest run, by the job's key, if it has begun and has left no record. */
     private final Map<String, Attempt> unrecorded = new HashMap<>();
 
+    /** The id of each job's last successful run, by the job's key. */
     private final Map<String, String> lastSuccesses = new HashMap<>();
 
     /**
-     * Names a run as if the schedule fired every minute. That tick is made up, so no call sleeps until it.
+     * Replies to a request for the run that a schedule names, as if the schedule fired every minute. That tick is made
+     * up, so the reply never makes a call sleep until it.
      *
-     * @throws UnsupportedException a server's refusal of a schedule that is neither five fields nor a macro
+     * @throws UnsupportedException as from a server, if the schedule is neither five fields nor a macro
      */
     static Attributes nameRun(Attributes asked) {
         String schedule = asked.get("schedule").toLowerCase(Locale.ROOT);
@@ -46,14 +53,16 @@ final class MemoryJobs {
         return ticks.with("remember", RunNaming.REMEMBER_SECONDS_MIN).with("due", tick(now) + 60);
     }
 
+    /** Returns the full minute that a time belongs to. Both are in seconds since 1970. */
     private static long tick(long seconds) {
         return (seconds + EARLY_SECONDS_MAX) / 60 * 60;
     }
 
-    /** Counts an attempt, and returns the attributes of the reply. */
+    /** Notes that a run begins, and returns its attempt number and the job's last success. */
     Attributes begin(Step step) {
         Attempt last = unrecorded.remove(step.key());
         int number = 1;
+        // An at-most-once run is recorded as it begins, so it never has a second attempt.
         if (step.kind() == Step.Kind.BEGIN) {
             if (last != null && last.id.equals(step.name())) number += last.number;
             unrecorded.put(step.key(), new Attempt(step.name(), number));
@@ -61,6 +70,7 @@ final class MemoryJobs {
         return Attributes.NONE.with("attempt", number).with("last_success", lastSuccesses.get(step.key()));
     }
 
+    /** Notes that a run has been recorded. */
     void finish(Step step) {
         unrecorded.remove(step.key());
         if (step.attributes().outcome() == RunOutcome.OK) lastSuccesses.put(step.key(), step.name());

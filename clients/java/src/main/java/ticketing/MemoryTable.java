@@ -18,8 +18,14 @@ import java.util.concurrent.CompletableFuture;
 import java.util.stream.Stream;
 
 /**
- * The backend of a {@link MemoryClient}. Completing a future can start another call, so each step leaves the table in
- * order before it does that.
+ * The backend of a {@link MemoryClient}: a lock table in memory that behaves like a server's, with queues, leases,
+ * sticky locks, the records of runs, and watches.
+ *
+ * <p>As on a server, a sticky lock is a grant with a holder's <i>name</i>. The <i>record</i> of a run is a sticky lock
+ * on {@code key@id} under the name {@code once}.
+ *
+ * <p>Completing a future runs its callbacks at once, and they can call this table again. So each method makes the table
+ * consistent before it completes one.
  */
 final class MemoryTable extends Backend {
     /** A server's default limit on the waiters of a key. */
@@ -28,18 +34,21 @@ final class MemoryTable extends Backend {
     /** The name that holds the records of runs. */
     private static final String RECORD_NAME = "once";
 
+    /** One grant of a key. */
     private static final class Held {
+        /** The maximum number of holders that this one accepts, including itself. It is 1 for an exclusive lock. */
         final int limit;
         Grant grant;
         String label;
         Time.Timer expiry;
 
-        /** Null unless it is sticky. {@code seconds} is then the lease that last moved its deadline. */
+        /** The holder's name, or null unless the grant is sticky. */
         String name;
 
+        /** The sticky lease that last moved the deadline. A renewal without a lease of its own uses it again. */
         long seconds;
 
-        /** Has the outcome, if it is the record of a run. */
+        /** The attributes with the run's outcome, if this grant is a record. */
         Attributes outcome;
 
         Held(Grant grant, AcquireOptions options) {
@@ -49,27 +58,33 @@ final class MemoryTable extends Backend {
         }
     }
 
+    /** The state of one key. */
     private static final class Key {
-        /** By token, in their order. */
+        /** The grants by token, in ascending order. */
         final Map<Long, Held> holders = new LinkedHashMap<>();
 
-        /** In the order of their arrival. */
+        /** The queued acquires, in order of arrival. */
         final Set<Call.Acquire> waiters = new LinkedHashSet<>();
 
+        /** The polls that wait for the next change. */
         final Set<CompletableFuture<Listing>> watches = new LinkedHashSet<>();
+        /** Grows with each change to the holders or their labels. */
         long version = 1;
 
+        /** Returns whether one more holder fits within the call's limit, and within that of every current holder. */
         boolean admits(Call.Acquire call) {
             return holders.size() < call.request.options().limit()
                     && holders.values().stream().allMatch(held -> holders.size() < held.limit);
         }
 
+        /** Returns the lowest slot that no holder has. */
         OptionalInt freeSlot() {
             BitSet taken = new BitSet();
             for (Held held : holders.values()) held.grant.slot().ifPresent(taken::set);
             return OptionalInt.of(taken.nextClearBit(0));
         }
 
+        /** Returns the sticky grant of this name, or null. */
         Held named(String name) {
             if (name.isEmpty()) return null;
             return holders.values().stream().filter(held -> name.equals(held.name)).findAny().orElse(null);
@@ -82,10 +97,14 @@ final class MemoryTable extends Backend {
     }
 
     private final Map<String, Key> keys = new HashMap<>();
+    /** The failures that a test has queued with {@link MemoryClient#failNext}. */
     private final Queue<TicketingException.Reason> failures = new ArrayDeque<>();
     private final MemoryJobs jobs = new MemoryJobs();
 
-    /** Starts at the clock, so that a store which outlives one client accepts the tokens of the next. */
+    /**
+     * The last token issued. It starts at the current time in microseconds, so that a store which outlives one client
+     * accepts the tokens of the next.
+     */
     private long token = ChronoUnit.MICROS.between(Instant.EPOCH, Instant.now());
 
     private int runningJobs;
@@ -98,10 +117,12 @@ final class MemoryTable extends Backend {
     @Override
     synchronized Call.Acquire acquire(Call.AcquireRequest request) {
         Call.Acquire call = new Call.Acquire(0, request);
+        // Skip the queued failures that this call would have retried with a real server.
         while (request.options().retry() && failures.peek() == TicketingException.Reason.INDETERMINATE
                 || call.isLasting() && failures.peek() == TicketingException.Reason.BUSY) {
             failures.remove();
         }
+        // A full queue refuses no immediate try, which does not wait, and no call that would retry until it fits.
         boolean isFull = stateOf(call.key).waiters.size() >= WAITERS_MAX && !request.isImmediate() && !call.isLasting();
         if (!failures.isEmpty() || isFull) {
             TicketingException.Reason reason = failures.isEmpty() ? TicketingException.Reason.BUSY : failures.remove();
@@ -112,6 +133,7 @@ final class MemoryTable extends Backend {
         call.timer = time.after(request.deadline() - time.now(), () -> fail(call, TicketingException.Reason.TIMEOUT));
         stateOf(call.key).waiters.add(call);
         serveWaiters(stateOf(call.key));
+        // These do nothing if the call was just granted.
         if (isClosed) fail(call, TicketingException.Reason.CLOSED);
         else if (request.isImmediate()) fail(call, TicketingException.Reason.TIMEOUT);
         return call;
@@ -125,6 +147,7 @@ final class MemoryTable extends Backend {
 
     @Override
     synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
+        // This throws for an invalid key, as the real client does.
         Frames.keyBytes(key);
         if (isClosed && runningJobs == 0) return closed();
         boolean wasHeld = free(stateOf(key), token);
@@ -144,35 +167,43 @@ final class MemoryTable extends Backend {
     @Override
     synchronized CompletableFuture<ReleaseOutcome> releaseName(String key, String holder, long token) {
         Held held = stateOf(key).named(holder);
-        // No grant has token 0.
+        // If the name has no matching grant, release token 0. No grant has it, so the outcome is NOT_CURRENT.
         return release(key, held != null && (token == 0 || token == held.grant.token()) ? held.grant.token() : 0);
     }
 
+    /** Executes a step of a sticky lock or a run, by the rules in section 12 of docs/reference/PROTOCOL.md. */
     @Override
     synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
+        // A job that was running when the client closed may still report its end.
         if (isClosed && step.kind() != Step.Kind.FINISH && step.kind() != Step.Kind.RETRY) return closed();
         if (step.kind() == Step.Kind.NAME_RUN) return runReply(null, MemoryJobs.nameRun(step.attributes()));
         Key key = stateOf(step.key());
+        // A step refers to the caller's own grant, to the grant that its name holds, or to both.
         Held own = step.grant() == null ? null : key.holders.get(step.grant().token());
         Held named = step.kind() == Step.Kind.STICK ? key.named(step.name()) : null;
         if (own == null && named == null) return CompletableFuture.failedFuture(Cause.ENDED.exception());
         if (named != null && own == null && step.limit() > 0 && step.limit() < named.limit) {
+            // The name holds the key in a less strict mode than this acquire asks for.
             return CompletableFuture.failedFuture(Cause.HELD_BY_NAME.exception());
         }
         if (named != null && own != null && own.limit < named.limit) {
-            // The name got the key in a less strict mode meanwhile. The acquire starts over, and is refused then.
+            // The name got the key in a less strict mode while this call waited for its short grant. The acquire starts
+            // over, and the check above then refuses it.
             free(key, own.grant.token());
             return CompletableFuture.failedFuture(Cause.ENDED.exception());
         }
         if (step.kind() == Step.Kind.STICK) {
             StickyGrant held = stick(named == null ? own : named, step.name(), step);
+            // The name keeps the grant that it had, so the short one is not needed.
             if (named != null && own != null) free(key, own.grant.token());
             return CompletableFuture.completedFuture(new Step.Result(held, null, Attributes.NONE));
         }
+        // The remaining steps belong to a run. Its record starts as a grant of 1 s on key@id, which stick() extends.
         AcquireOptions shortest = AcquireOptions.DEFAULT.withLease(Duration.ofSeconds(1));
         var run = new Call.AcquireRequest(step.key() + "@" + step.name(), shortest, 0);
         Held record = stateOf(run.key()).named(RECORD_NAME);
         if (record == null && !stateOf(run.key()).holders.isEmpty()) {
+            // Another lock occupies the record's key.
             return CompletableFuture.failedFuture(Cause.LIMIT.exception());
         }
         if (step.kind() == Step.Kind.BEGIN || step.kind() == Step.Kind.BEGIN_AT_MOST_ONCE) {
@@ -191,10 +222,12 @@ final class MemoryTable extends Backend {
             record.outcome = step.attributes();
             stick(record, RECORD_NAME, step);
         }
+        // A finish and a retry both release the job's key. Only a finish leaves a record.
         free(key, own.grant.token());
         return runReply(null, Attributes.NONE);
     }
 
+    /** Returns the result of a run's step. {@code record} is the label of a record that the step found, or null. */
     private static CompletableFuture<Step.Result> runReply(String record, Attributes attributes) {
         return CompletableFuture.completedFuture(new Step.Result(null, record, attributes));
     }
@@ -215,7 +248,7 @@ final class MemoryTable extends Backend {
     synchronized CompletableFuture<Void> close() {
         isClosed = true;
         for (Key key : List.copyOf(keys.values())) {
-            // A server may have granted them in the same moment.
+            // Waiters fail as indeterminate, because a real server could have granted them at this moment.
             for (Call.Acquire call : List.copyOf(key.waiters)) fail(call, TicketingException.Reason.INDETERMINATE);
             for (CompletableFuture<Listing> watch : List.copyOf(key.watches)) {
                 watch.completeExceptionally(new TicketingException(TicketingException.Reason.CLOSED));
@@ -239,25 +272,31 @@ final class MemoryTable extends Backend {
         return !holders.isEmpty();
     }
 
+    /** Ends a grant as expired. Its ticket gets the lost signal before the next waiter gets the key. */
     private void expire(Grant grant) {
         grant.expired().complete(null);
         free(stateOf(grant.key()), grant.token());
     }
 
+    /** Returns the state of a key, and creates it on first use. */
     private Key stateOf(String name) {
         return keys.computeIfAbsent(name, absent -> new Key());
     }
 
+    /** Makes the request a holder of its key, with a new token. It does not check whether the key is free. */
     private Held addGrant(Call.AcquireRequest request) {
         Held held =
                 new Held(request.grant(++token, stateOf(request.key()).freeSlot(), time.read(), null), request.options());
         stateOf(request.key()).holders.put(token, held);
         stateOf(request.key()).version++;
+        // This only starts the timer for the expiry.
         extend(held, 0);
         return held;
     }
 
-    /** Makes a grant last at least so many ns. Returns whether that moved its deadline. */
+    /**
+     * Makes a grant last at least {@code lasts} ns from now, and resets its timer. Returns whether its deadline moved.
+     */
     private boolean extend(Held held, long lasts) {
         Grant former = held.grant;
         held.grant = former.renewed(new Renewal(time.read(), lasts));
@@ -266,7 +305,9 @@ final class MemoryTable extends Backend {
         return held.grant != former;
     }
 
-    /** Gives a grant a name and the step's label, and extends it. */
+    /**
+     * Makes a grant sticky under {@code name}, or renews one that already is. It applies the step's lease and label.
+     */
     private StickyGrant stick(Held held, String name, Step step) {
         long seconds = step.seconds() == 0 ? held.seconds : step.seconds();
         if (extend(held, seconds * 1_000_000_000L) || held.name == null) held.seconds = seconds;
@@ -277,12 +318,14 @@ final class MemoryTable extends Backend {
             key.version++;
             notifyWatches(key);
         }
+        // Any waiter with the same name must now be refused.
         serveWaiters(key);
         Duration left = Duration.ofNanos(held.grant.remaining(time.read()));
         Optional<Duration> remaining = held.seconds == Step.ENDLESS ? Optional.empty() : Optional.of(left);
         return new StickyGrant(held.grant.token(), remaining, held.grant.slot());
     }
 
+    /** Ends a grant, and passes the key on to its waiters. Returns false if the token does not hold the key. */
     private boolean free(Key key, long token) {
         Held held = key.holders.remove(token);
         if (held == null) return false;
@@ -295,6 +338,7 @@ final class MemoryTable extends Backend {
 
     /** Grants the key to the waiters at the head of its queue, as far as the limits allow. */
     private void serveWaiters(Key key) {
+        // A waiter whose name has got the key meanwhile would wait for itself. Once refused, it uses the name's grant.
         for (Call.Acquire call : key.waiters.stream().filter(call -> key.named(call.request.holder()) != null).toList()) {
             key.waiters.remove(call);
             call.timer.cancel();
@@ -313,11 +357,12 @@ final class MemoryTable extends Backend {
         for (CompletableFuture<Listing> watch : List.copyOf(key.watches)) watch.complete(key.listing());
     }
 
-    /** Ends a call, unless it has ended. */
+    /** Fails a call if it is still waiting. */
     private void fail(Call.Acquire call, TicketingException.Reason reason) {
         if (!stateOf(call.key).waiters.remove(call)) return;
         call.timer.cancel();
         call.answer.completeExceptionally(new TicketingException(reason));
+        // The waiters behind it may fit now, as readers do behind a writer that gave up.
         serveWaiters(stateOf(call.key));
     }
 

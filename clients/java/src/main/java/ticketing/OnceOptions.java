@@ -5,19 +5,23 @@ import java.time.Instant;
 import java.util.Objects;
 
 /**
- * Names a run for {@link Client#once}, by {@link #schedule}, {@link #per} or {@link #id}, and says how it is done. It is
- * immutable.
+ * The options of {@link Client#once}. Start with {@link #schedule}, {@link #per} or {@link #id}, which decide the run
+ * that a call belongs to. Options are immutable, so each {@code with} method returns a copy.
  */
 public final class OnceOptions {
-    /** The limit for a schedule, and for its zone. With it, all attributes fit into one request. */
+    /** The maximum length of a schedule, and of its zone. With it, all attributes fit into one request. */
     private static final int SCHEDULE_BYTES_MAX = 480;
 
+    /** The default options for the lock on a job's key. */
     static final AcquireOptions LOCK = AcquireOptions.DEFAULT.withRetry().withRenew();
 
     /** What happens to a run that does not succeed. */
     enum Policy {
+        /** A failure is recorded, so later calls skip the run. This is the default. */
         RECORD_FAILED,
+        /** A failure leaves no record, so the next caller repeats the run. */
         RETRY_FAILED,
+        /** The run is recorded before it starts, so it is not repeated even after a crash. */
         AT_MOST_ONCE,
     }
 
@@ -25,7 +29,8 @@ public final class OnceOptions {
     final Policy policy;
     private final AcquireOptions lock;
 
-    // These are null for their defaults. The last two join the lock only at the call, so options can be set in any order.
+    // These four are null for their defaults. The wait and the work budget are added to the lock's options only when
+    // the call starts, so that users can set options in any order.
     final Long rememberSeconds;
     final Long graceSeconds;
     final Duration maxWait;
@@ -90,16 +95,16 @@ public final class OnceOptions {
     }
 
     /**
-     * Returns the same for a task that was queued or is retried: {@code at} is the time that the task was scheduled for, and
-     * selects the run. Monday's task then does Monday's run, even on Wednesday. A call for the latest run does not need this
-     * option, however late it is, so do not pass the current time.
+     * Returns a copy for a task that was queued or is retried: {@code at} is the time that the task was scheduled for,
+     * and selects the run. Monday's task then does Monday's run, even on Wednesday. A call for the latest run does not
+     * need this option, however late it is, so do not pass the current time.
      *
      * <p>A call with {@code at} never sleeps. With a period, it belongs to the period that contains {@code at}. With a
-     * schedule, it belongs to the latest tick before {@code at}, or to a tick up to 30 s after it. With an id, {@code at} has
-     * no effect.
+     * schedule, it belongs to the latest tick before {@code at}, or to a tick up to 30 s after it. With an id,
+     * {@code at} has no effect.
      *
-     * <p>This option needs {@link #withRemember}, which must cover two intervals of the job and the longest backlog. Each run
-     * keeps a place on the cluster for that long.
+     * <p>This option needs {@link #withRemember}, which must cover two intervals of the job and the longest backlog.
+     * Each run keeps a place on the cluster for that long.
      */
     public OnceOptions withAt(Instant at) {
         if (at.isBefore(Instant.EPOCH) && naming.id() == null) {
@@ -109,7 +114,7 @@ public final class OnceOptions {
         return new OnceOptions(moved, policy, lock, rememberSeconds, graceSeconds, maxWait, workBudget);
     }
 
-    /** Returns the same with another time than 5 minutes by which the next run may be late before the job is overdue. */
+    /** Sets how late the next run may be before the job counts as overdue. The default is 5 minutes. */
     public OnceOptions withGrace(Duration grace) {
         if (naming.id() != null || grace.isNegative() || grace.compareTo(Step.LEASE_MAX) > 0) {
             throw new IllegalArgumentException("grace needs a schedule or a period, and must be 0 to 366 days: " + grace);
@@ -118,60 +123,63 @@ public final class OnceOptions {
     }
 
     /**
-     * Returns the same with another time for which the record is kept, up to 366 days. A call that has waited this long and
-     * finds no record fails with {@code TIMEOUT}, because one may have expired.
+     * Sets how long the run's record is kept, up to 366 days. A call that has waited this long and finds no record
+     * fails with {@code TIMEOUT}, because another runner's record may have expired in the meantime.
      */
     public OnceOptions withRemember(Duration remember) {
         return new OnceOptions(naming, policy, lock, Step.seconds("remember", remember), graceSeconds, maxWait, workBudget);
     }
 
-    /** Returns the same, but the record is written before the work starts, so a run that crashes is not repeated. */
+    /** Writes the record before the work starts, so that a run that crashes is not repeated. */
     public OnceOptions withAtMostOnce() {
         return with(Policy.AT_MOST_ONCE);
     }
 
-    /** Returns the same, but a run whose work throws is left to the next caller. */
+    /** Leaves a run whose work throws to the next caller, instead of recording it as failed. */
     public OnceOptions withRetryFailed() {
         return with(Policy.RETRY_FAILED);
     }
 
     /**
-     * Returns the same with another limit on the wait for another runner. 0 is one try. The record of a finished run is sent
-     * for this long too, but at least for ten minutes.
+     * Sets how long the call waits for another runner. Zero makes a single try. During an outage, the record of a
+     * finished run is resent for this long too, but at least for ten minutes.
      */
     public OnceOptions withMaxWait(Duration maxWait) {
         Duration checked = lock.withMaxWait(maxWait).maxWait();
         return new OnceOptions(naming, policy, lock, rememberSeconds, graceSeconds, checked, workBudget);
     }
 
-    /** Returns the same with another time than 30 s after which a waiting caller takes over from a runner that died. */
+    /** Sets the lease, after which a waiting caller takes over from a runner that died. The default is 30 s. */
     public OnceOptions withLease(Duration lease) {
         return new OnceOptions(naming, policy, lock.withLease(lease), rememberSeconds, graceSeconds, maxWait, workBudget);
     }
 
-    /** Returns the same with another name for the runner than the host name and the process id. */
+    /** Sets the runner's name. The default is the host name and the process id. */
     public OnceOptions withLabel(String label) {
         return new OnceOptions(naming, policy, lock.withLabel(label), rememberSeconds, graceSeconds, maxWait, workBudget);
     }
 
     /**
-     * Returns the same with another {@linkplain AcquireOptions#workBudget work budget}: if renewals fail, the work is
-     * interrupted this long before its lease ends. The default is a third of the lease, but at most half the maximum hold.
+     * Sets the {@linkplain AcquireOptions#workBudget work budget}: if renewals fail, the work is interrupted this long
+     * before its lease ends. The default is a third of the lease, but at most half the maximum hold.
      */
     public OnceOptions withWorkBudget(Duration workBudget) {
         return new OnceOptions(naming, policy, lock, rememberSeconds, graceSeconds, maxWait, Objects.requireNonNull(workBudget));
     }
 
     /**
-     * Returns the same with a {@linkplain AcquireOptions#maxHold maximum hold}. A run that reaches it is lost and not
-     * recorded. If the work hangs, the next caller takes over when the last lease ends: with a maximum hold of 6 s and
-     * the default lease, that is after 30 s.
+     * Sets a {@linkplain AcquireOptions#maxHold maximum hold}. A run that reaches it is lost and not recorded. If the
+     * work hangs, the next caller takes over when the last lease ends: with a maximum hold of 6 s and the default
+     * lease, that is after 30 s.
      */
     public OnceOptions withMaxHold(Duration maxHold) {
         return new OnceOptions(naming, policy, lock.withMaxHold(maxHold), rememberSeconds, graceSeconds, maxWait, workBudget);
     }
 
-    /** Checks the options, and returns those for the job's key, except for the wait. */
+    /**
+     * Checks the options that depend on each other, and returns those for the lock on the job's key. {@link RunCall}
+     * adds the wait, whose default depends on the run.
+     */
     AcquireOptions lock() {
         if (naming.id() != null && rememberSeconds == null) {
             throw new IllegalArgumentException("an id needs withRemember, because the run is repeated once its record has"

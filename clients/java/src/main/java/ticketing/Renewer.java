@@ -3,15 +3,16 @@ package ticketing;
 import java.util.List;
 
 /**
- * Renews one ticket when that is due. It runs on the backend's timers and takes no thread, so users' callbacks
- * cannot delay it. All methods need the backend's lock.
+ * Renews one {@link Lease} automatically, whenever a renewal is due. It runs on the backend's timers and has no thread
+ * of its own, so users' callbacks cannot delay it. All methods need the backend's lock.
  *
- * <p>For an exclusive lock it also watches the key, to learn of a forced release before the next renewal would. A
- * watch may be outdated, so a missing token only triggers a renewal, whose answer decides. If each of many holders
- * watched, each change would send all of them to all of them.
+ * <p>For an exclusive lock it also watches the key, to notice a release by force before the next renewal would. The
+ * watch is only a hint, because a deposed leader may have answered it. So a missing token triggers a renewal, whose
+ * reply decides. Shared locks are not watched, because each change would send the whole list of holders to every
+ * holder.
  */
 final class Renewer {
-    /** The ns before a renewal that failed without a refusal is tried again. */
+    /** The ns before a renewal is retried, if it failed without being refused. */
     private static final long RETRY_PAUSE = 100_000_000L;
 
     /** The ns before the watch starts. Most tickets are released earlier, and a server cannot cancel a watch. */
@@ -19,6 +20,7 @@ final class Renewer {
 
     private final Lease lease;
     private final Backend backend;
+    /** True if the caller gave no work budget, so the client chose how early the lost signal comes. */
     private final boolean hasDefaultMargin;
     private final long watchAt;
     private Time.Timer renewalTimer;
@@ -27,7 +29,7 @@ final class Renewer {
     private boolean isStarted;
     private boolean isStopped;
 
-    /** The start of the first renewal since the last one that succeeded, or null. */
+    /** When the first renewal since the last success started, or null if none has. */
     private ClockReading triedAt;
 
     Renewer(Lease lease, Backend backend, AcquireOptions options) {
@@ -37,7 +39,7 @@ final class Renewer {
         watchAt = backend.time.now() + WATCH_DELAY;
     }
 
-    /** Sets its timers, unless it has done so. */
+    /** Starts the timers for the renewal and the watch. Further calls do nothing. */
     void start() {
         if (isStarted || isStopped) return;
         isStarted = true;
@@ -55,27 +57,35 @@ final class Renewer {
     }
 
     /**
-     * Returns the ns for which the lost signal waits for the first try to renew.
+     * Returns the ns from {@code now} for which the lost signal must wait, so that one renewal can be tried. The result
+     * is zero or negative if the signal need not wait.
      *
-     * <p>Handles: a process that was paused past the default margin, on a healthy cluster. That margin is for renewals that go
-     * unanswered, so one is tried first. The try gets at most half of the time that is left, and the work keeps the rest to
-     * stop. Without a pause this time is over one interval before the signal, and does not delay it.
+     * <p>Handles: a process that was paused past the time of its lost signal, on a healthy cluster. The default margin
+     * is meant for renewals that get no reply, and none has been tried yet. Suppose that the process resumes 24 s into
+     * a lease of 30 s, whose signal was due at 20 s. The renewal gets half of the 6 s that are left, and the work keeps
+     * the other half to stop.
+     *
+     * <p>Without a pause this delays nothing: the renewal starts at 6.7 s, and its time is up at 13.3 s.
      */
     long signalDelay(ClockReading now) {
+        // A caller that gave a work budget needs all of it to stop.
         if (isStopped || !hasDefaultMargin) return 0;
         ClockReading start = triedAt == null ? now : triedAt;
         return Math.min(lease.grant.renewalInterval(), lease.grant.remaining(start) / 2) - now.since(start);
     }
 
-    /** Returns whether it has tried to renew, and is still waiting for a success. */
+    /** Returns whether a renewal has been tried, and none has succeeded since. */
     boolean isUnanswered() {
         return !isStopped && triedAt != null;
     }
 
+    /** Sends a renewal if one is due, and schedules the next check. */
     private void renewIfDue() {
         long dueIn = lease.renewalDueIn();
+        // Computing the due time may have found the lock lost, which stops this renewer.
         if (isStopped) return;
         if (dueIn > 0) {
+            // Check at least once a second, because timers stop while the machine sleeps.
             checkAfter(Math.min(dueIn, Lease.LEASE_CHECK_INTERVAL));
         } else {
             if (triedAt == null) triedAt = backend.time.read();
@@ -98,12 +108,14 @@ final class Renewer {
         watch.start();
     }
 
+    /** Renews at once if this lease's token is missing from the holders. A refusal then confirms the loss. */
     private void holdersChanged(List<Holder> holders) {
         if (holders.stream().noneMatch(holder -> holder.token() == lease.grant.token())) lease.renewOnce();
     }
 
     private void watchEnded(Throwable failure) {
-        // There may be room later. After a refusal the ticket does without.
+        // The client has too many watches now, but there may be room later. After any other failure the lease does
+        // without a watch, and relies on its renewals.
         if (Answers.hasReason(failure, TicketingException.Reason.TOO_MANY_CALLS)) {
             watchTimer = backend.time.after(lease.grant.lease(), this::startWatch);
         }

@@ -7,6 +7,7 @@ import java.util.OptionalInt;
 /** The run that the work of {@link Client#once} is doing. */
 public final class Run {
     private final RunNaming.Name name;
+    /** The attributes of the server's reply when the run began. */
     private final Attributes begun;
 
     Run(RunNaming.Name name, Attributes begun) {

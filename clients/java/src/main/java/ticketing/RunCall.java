@@ -14,35 +14,46 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 
 /**
- * One call of {@link Client#once}: name the run, acquire the job's key, begin, do the work, finish.
+ * One call of {@link Client#once}, which runs in its caller's thread. A <i>job</i> is a key, a <i>run</i> is one
+ * occurrence of it, such as tonight's backup, and the cluster keeps a <i>record</i> of each run that has ended.
+ * {@link #perform} takes these steps:
  *
- * <p>It handles a runner that is replaced: each step is fenced by the grant on the job's key, and the finish writes the
- * record and releases that grant together. So the next holder of the key either sees the record or must do the work.
+ * <ol>
+ *   <li>Name the run, by its id, period or schedule. A call that is early for its tick or period sleeps until then, or
+ *       a daily job would read yesterday's date. It then continues as if it had been made on time.
+ *   <li>Acquire the job's key. Other callers wait here as standbys.
+ *   <li><i>Begin</i>: ask the leader whether the run has a record. If it has, skip the work.
+ *   <li>Do the work, under a renewed lock.
+ *   <li><i>Finish</i>: write the record, and release the key.
+ * </ol>
  *
- * <p>A call that is early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then
- * continues as if it had been made on time.
+ * <p>Handles: a runner that has lost its lock, and was replaced. The server refuses a begin or finish whose grant has
+ * ended, and a finish writes the record and releases the grant together. So the next holder of the key either sees the
+ * record or must do the work.
  */
 final class RunCall {
     private static final int HOST_CHARS_MAX = 64;
 
-    /** Is looked up once, because that may ask a name server. */
+    /** The default name of the runner. It is looked up once, because that may need a name server. */
     private static final String PROCESS = hostName() + ":" + ProcessHandle.current().pid();
 
     private final Backend backend;
+    /** Opens when the client is closed. */
     private final CountDownLatch closed;
     private final String key;
     private final OnceOptions options;
     private final AcquireOptions lockOptions;
+    /** Who runs the job, for the labels of the lock and the record. */
     private final String runner;
     private final ClockReading calledAt;
     private final RunLog log;
 
-    /** These are set once the run is named. */
+    // These two are set once the run is named. rememberSeconds is how long its record is kept.
     private RunNaming.Name name;
 
     private long rememberSeconds;
 
-    /** True from the start of the work, or the record of that start, until the outcome is recorded. */
+    /** True from the start of the work, or from an at-most-once record of that start, until the outcome is recorded. */
     private boolean isUnfinished;
 
     RunCall(Backend backend, CountDownLatch closed, WarnedRuns warnedRuns, String key, OnceOptions options) {
@@ -58,6 +69,7 @@ final class RunCall {
 
     <T, E extends Exception> OnceResult<T> perform(Locker.Work<T, E> work) throws E, InterruptedException {
         Ticket ticket = acquire();
+        // From here on the job keeps its connections, even if the client is closed.
         backend.countJobs(1);
         try {
             Step.Result recorded = begin(ticket);
@@ -66,12 +78,14 @@ final class RunCall {
             log.skipped(recorded.record(), outcome);
             return new OnceResult<>(false, null, recorded.record(), outcome);
         } finally {
+            // This sends nothing if a finish has already released the key.
             Answers.beforeExit(ticket.startRelease());
             backend.countJobs(-1);
             if (isUnfinished) log.unfinished(options.policy);
         }
     }
 
+    /** Names the run, and waits for the job's key. */
     private Ticket acquire() throws InterruptedException {
         log.waitStarted();
         try {
@@ -100,6 +114,7 @@ final class RunCall {
             throw new TicketingException(TicketingException.Reason.CLOSED);
         }
         Duration left = maxWait();
+        // Only the leader can evaluate a schedule. The time spent asking it counts against the wait.
         if (!isLocal) left = left.minusNanos(waited());
         return left.isNegative() ? Duration.ZERO : left;
     }
@@ -113,9 +128,10 @@ final class RunCall {
         return Math.max(0, backend.time.read().since(calledAt) - name.early().toNanos());
     }
 
-    /** Returns the reply with the run's record, or null if the work is to be done. */
+    /** Begins the run. Returns the reply if the run already has a record, or null if this call must do the work. */
     private Step.Result begin(Ticket ticket) throws InterruptedException {
-        // A call that is too late will not work, so it must not record a start, or set the due time back.
+        // A call that is too late will not do the work, so it only peeks at the record. It must not record a start, or
+        // move the job's due time back.
         boolean isInTime = !isTooLate();
         boolean recordsStart = options.policy == OnceOptions.Policy.AT_MOST_ONCE && isInTime;
         Attributes attributes = isInTime ? beginAttributes() : Attributes.PEEK;
@@ -129,10 +145,12 @@ final class RunCall {
         } catch (UnsupportedException refused) {
             throw refused.forCaller();
         }
+        // The server refused the step, because the grant on the job's key has ended.
         if (begun == null) throw ticket.lease.lossException(TicketingException.Reason.LEASE_OVER);
         log.warned(begun.attributes().get("warning"));
         if (begun.record() != null) return begun;
         isUnfinished = recordsStart;
+        // Check again, because the begin itself may have waited through an outage.
         if (isTooLate()) {
             String message = "the call waited longer than a run is remembered (" + rememberSeconds + " s), so "
                     + key + "@" + name.id() + " may have run already";
@@ -143,6 +161,7 @@ final class RunCall {
         return null;
     }
 
+    /** Returns the times by which the cluster orders runs and notices an overdue job. A run with an id has none. */
     private Attributes beginAttributes() {
         if (name.ticks() == null) return Attributes.DETAILS;
         return name.ticks().with("now", Instant.now().getEpochSecond()).with("grace", options.graceSeconds);
@@ -153,6 +172,11 @@ final class RunCall {
         return waited() >= rememberSeconds * 1_000_000_000L;
     }
 
+    /**
+     * Does the work, and records how it ended. Work that was told to stop is not recorded, so that a standby repeats
+     * it. That is so after an interrupt, after the loss of the lock, and if the work throws after the client was
+     * closed.
+     */
     private <T, E extends Exception> OnceResult<T> runAndRecord(Ticket ticket, Locker.Work<T, E> work)
             throws E, InterruptedException {
         isUnfinished = true;
@@ -161,10 +185,11 @@ final class RunCall {
         try {
             value = LeaseWatch.run(ticket, interrupts.around(work));
         } catch (Throwable failure) {
-            // The next caller would be refused too, after repeating whatever the work has done.
+            // The work returned a lazy value, such as a stream. That is recorded as failed even with withRetryFailed or
+            // after a close, because the next caller would repeat the work only to be refused too.
             boolean isRefused = failure instanceof Unfinished.Refusal;
             if (isRefused && wasInterrupted(interrupts)) throw interrupted();
-            // Closing fails the work's own calls, so its error may only mean that it was cut short.
+            // Closing the client fails the work's own calls, so its error may only mean that it was cut short.
             boolean isClosing = closed.getCount() == 0 && !isRefused;
             boolean isStopped = isClosing || failure instanceof InterruptedException || failure instanceof CancellationException
                     || wasInterrupted(interrupts) || ticket.lease.isLost();
@@ -173,12 +198,14 @@ final class RunCall {
             else finish(ticket, failure);
             throw failure;
         }
-        // A loss interrupts the work too, and the finish reports that.
+        // A loss also interrupts the work, but must be reported as a loss, which finish() does.
         if (!ticket.lease.isLost() && wasInterrupted(interrupts)) throw interrupted();
         return new OnceResult<>(true, value, finish(ticket, null), RunOutcome.OK);
     }
 
-    /** Returns the exception for work that returned, but was interrupted. It clears the flag, as the JDK does. */
+    /**
+     * Returns the exception for work that returned after an interrupt. It clears the thread's flag, as the JDK does.
+     */
     static InterruptedException interrupted() {
         Thread.interrupted();
         String message = "the job was interrupted and has no record, but its work may be complete and may run again";
@@ -187,16 +214,21 @@ final class RunCall {
         return interrupted;
     }
 
-    /** Work that catches an interrupt and returns has probably stopped early, whether or not it restores the flag. */
+    /**
+     * Returns whether the thread was interrupted during the work, even if its flag was cleared. Work that catches an
+     * interrupt and returns has probably stopped early.
+     */
     private static boolean wasInterrupted(InterruptWatch interrupts) {
         return Thread.currentThread().isInterrupted() || interrupts.sawInterrupt();
     }
 
     /**
-     * Writes the record, and returns its label. {@code failure} is what the work threw, or null.
+     * Writes the record and releases the job's key, in one step. Returns the record's label. {@code failure} is what
+     * the work threw, or null.
      *
-     * <p>Handles: a job that ends during an outage, and would be repeated by the next caller. The lease does not limit the
-     * retries, because the cluster does not count the time without a leader, and refuses a finish whose grant has ended.
+     * <p>Handles: a job that ends during an outage, and would be repeated by the next caller. The finish is retried
+     * even past the end of the lease. That is useful because the cluster does not count the time without a leader, and
+     * safe because it refuses a finish whose grant has ended.
      */
     private String finish(Ticket ticket, Throwable failure) {
         String outcome = failure == null ? "ok" : "failed";
@@ -204,7 +236,7 @@ final class RunCall {
         CompletableFuture<Step.Result> answer;
         synchronized (backend) {
             if (ticket.lease.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
-            // The finish releases the lock, so the ticket must end first.
+            // The finish releases the lock. End the lease first, or a renewal could take that release for a loss.
             ticket.lease.endLocally();
             long wait = AcquireOptions.shorter(maxWait(), AcquireOptions.FOREVER).toNanos();
             answer = backend.step(step, Math.max(Backend.FINISH_TIMEOUT, wait));
@@ -215,12 +247,16 @@ final class RunCall {
             if (failure != null) unrecorded.addSuppressed(failure);
             throw unrecorded;
         }
+        // The finish has released the key, so the ticket must not send a release of its own.
         ticket.lease.released = CompletableFuture.completedFuture(ReleaseOutcome.RELEASED);
         isUnfinished = false;
         return step.label();
     }
 
-    /** Returns the reason why the finish failed, or null. An interrupt ends it after 5 s, and keeps its flag. */
+    /**
+     * Waits for the reply to a finish, and returns why it failed, or null on success. It logs a warning after 5 s. An
+     * interrupt limits the wait to another 5 s, and the thread keeps its flag.
+     */
     private String awaitRecord(CompletableFuture<Step.Result> answer) {
         CompletableFuture<String> refusal = answer.handle((result, problem) -> problem == null ? null : problem.getMessage());
         try {
@@ -244,7 +280,10 @@ final class RunCall {
         }
     }
 
-    /** Reports a failure without recording it. If that fails, the ticket's release follows. */
+    /**
+     * Reports a failure and releases the job's key, but writes no record, so that the next caller repeats the run. If
+     * this step fails, {@link #perform} releases the ticket as usual.
+     */
     private void leaveToNextCaller(Ticket ticket) {
         Step step = step(Step.Kind.RETRY, label("failed"), ticket, Attributes.NONE.with("outcome", "failed").with("retry"));
         CompletableFuture<Step.Result> answer;
@@ -261,10 +300,13 @@ final class RunCall {
         return new Step(kind, key, name.id(), label, rememberSeconds, ticket.lease.grant, 0, attributes);
     }
 
-    /** Shortens the runner's name if necessary, on a character boundary. */
+    /**
+     * Returns a record's label, such as {@code web-1:4711 ok}. It shortens the runner's name if the label is too long.
+     */
     private String label(String outcome) {
         byte[] bytes = Frames.labelBytes(runner);
         int end = Math.min(bytes.length, Frames.LABEL_BYTES_MAX - 1 - outcome.length());
+        // Do not cut inside a UTF-8 character.
         while (end < bytes.length && (bytes[end] & 0xc0) == 0x80) end--;
         return new String(bytes, 0, end, StandardCharsets.UTF_8) + " " + outcome;
     }

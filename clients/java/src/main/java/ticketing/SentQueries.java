@@ -10,19 +10,25 @@ import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /**
- * The queries that one session has sent and that have no answer. All methods need the
- * dispatcher's lock.
+ * The queries that one {@link Session} has sent, and that have no reply yet. It matches each reply to its query. All
+ * methods need the dispatcher's lock.
  *
- * <p>It handles a connection that falls silent, because its host is gone or its process stopped: that is closed when
- * a query is overdue, so the query can be repeated elsewhere.
+ * <p>A <i>query</i> is a request that is safe to repeat on any connection: a renewal, a release or withdrawal, a poll
+ * of a watch, or a step of a sticky lock or a run. A reply echoes the request's <i>owner</i> id. The exception is a
+ * release by token alone, whose reply is matched by key and token.
+ *
+ * <p>Handles: a connection that falls silent, because its host is gone or its process is stopped. When a reply is
+ * overdue, the session is closed, so that its queries are repeated on another.
  */
 final class SentQueries {
-    /** The number of unanswered watches at which tickets start no more. It leaves most of the server's 1,024 free. */
+    /** Tickets start no watch while this many polls are in flight. That leaves most of the server's 1,024 to users. */
     static final int TICKET_WATCHES_MAX = 256;
 
+    /** One sending of a query. After a change of leader, the same query may be in flight on several sessions. */
     private static final class Sent {
         final Call.Query query;
         final ClockReading at;
+        /** The holders that have arrived so far, if the query is a poll. */
         final List<Holder> holders = new ArrayList<>();
         Time.Timer overdue;
 
@@ -36,19 +42,19 @@ final class SentQueries {
     private final Time time;
     private final Dispatcher dispatcher;
 
-    /** By owner. */
+    /** The queries whose replies echo their owner id. */
     private final Map<Long, Sent> byOwner = new LinkedHashMap<>();
 
-    /** The same for those whose answers have no owner, in the order of sending. */
+    /** The releases by token alone, in the order of sending. */
     private final Map<Long, Sent> releases = new LinkedHashMap<>();
 
-    /** The answer whose holders are arriving, or null. */
+    /** The reply to a poll whose holders are still arriving, one frame each, or null. */
     private Reply.Holders listing;
 
-    /** The unanswered watches, which the server counts even if no one waits for them. */
+    /** The number of polls in flight. It includes cancelled ones, because the server still counts those. */
     private int watches;
 
-    /** The time at which a renewal was last answered. */
+    /** When a renewal last got a reply on this session. */
     private long renewedAt;
 
     SentQueries(Session session, Dispatcher dispatcher) {
@@ -61,7 +67,7 @@ final class SentQueries {
         return query.kind != Call.Query.Kind.TICKET_WATCH || watches < TICKET_WATCHES_MAX;
     }
 
-    /** Appends the frame of a query. */
+    /** Appends a query's frames to {@code out}, and starts the timer for its reply. {@code at} is the current time. */
     void put(ByteBuffer out, Call.Query query, ClockReading at) {
         long owner = dispatcher.nextOwner();
         Sent request = new Sent(query, at);
@@ -80,6 +86,7 @@ final class SentQueries {
         return byOwner.isEmpty() && releases.isEmpty();
     }
 
+    /** Returns whether a query in flight matches. Releases by token alone are not searched. */
     boolean has(Predicate<Call.Query> matches) {
         return byOwner.values().stream().anyMatch(request -> matches.test(request.query));
     }
@@ -97,19 +104,20 @@ final class SentQueries {
         return listing != null;
     }
 
-    /** Takes an answer. Returns false if it fits no query. */
+    /** Handles a reply with an owner id. Returns false if it matches no query, by id, key and type. */
     boolean take(Reply.Answer answer) {
         Sent request = byOwner.get(answer.owner());
         if (request == null || !request.query.key.equals(answer.key())) return false;
         if (!(answer instanceof Reply.Denied) && !request.query.kind.answerType.isInstance(answer)) return false;
+        // A list of holders is complete only when its last holder has arrived.
         if (answer instanceof Reply.Holders holders && holders.count() > 0) listing = holders;
         else complete(byOwner.remove(answer.owner()), answer);
         return true;
     }
 
-    /** Takes the answer to a release. Returns false if it fits none. */
+    /** Handles the reply to a release by token alone. Returns false if it matches none. */
     boolean take(Reply.Released answer) {
-        // Answers come in the order of sending, so it is nearly always the first.
+        // Replies come in the order of sending, so the match is nearly always the first.
         for (Iterator<Sent> unanswered = releases.values().iterator(); unanswered.hasNext(); ) {
             Sent request = unanswered.next();
             if (request.query.token != answer.token() || !request.query.key.equals(answer.key())) continue;
@@ -120,6 +128,7 @@ final class SentQueries {
         return false;
     }
 
+    /** Adds one holder to the list that is arriving, and completes the poll after the last. */
     void take(Holder holder) {
         Reply.Holders answer = listing;
         List<Holder> holders = byOwner.get(answer.owner()).holders;
@@ -129,16 +138,23 @@ final class SentQueries {
         complete(byOwner.remove(answer.owner()), answer);
     }
 
-    /** Returns the queries that still need an answer, to be tried elsewhere. */
+    /**
+     * Returns the queries that must be sent again, because this session has ended or another node leads. They also stay
+     * here, so a reply on this session still counts if it is the first. {@code mayBeDone} is false if the server has
+     * certainly not executed them.
+     */
     List<Call.Query> takeBack(boolean mayBeDone) {
         List<Call.Query> calls = new ArrayList<>();
         for (Sent request : all()) {
             Call.Query query = request.query;
+            // Skip a query that has already moved or ended. A check, such as a hello, and a pinned query are only
+            // meaningful on this session.
             if (query.session != session || query.answer.isDone() || query.kind == Call.Query.Kind.CHECK) continue;
             if (query.pinned != null) continue;
             query.session = null;
             query.wasTried |= mayBeDone;
-            // A follower that refuses at once does not count as contact.
+            // A watch that was with a leader gets the full time to find the next one before it reports lost contact. A
+            // follower that refuses at once does not count, or each refusal would postpone that report.
             boolean hadLeader = session.hasServed || time.now() - request.at.awake() > Dispatcher.CONTACT_TIMEOUT;
             if (hadLeader) query.contactUntil = time.now() + Dispatcher.CONTACT_TIMEOUT;
             calls.add(query);
@@ -154,7 +170,9 @@ final class SentQueries {
         return Stream.concat(byOwner.values().stream(), releases.values().stream()).toList();
     }
 
+    /** Ends a query with its reply: a result, or an error if the server refused it. */
     private void complete(Sent request, Reply answer) {
+        // From releases the session measures its round trip, and learns that its node was serving at that time.
         if (answer instanceof Reply.Released || answer instanceof Reply.Withdrawn) session.released(request.at);
         request.overdue.cancel();
         if (request.query.kind.isWatch()) watches--;
@@ -163,26 +181,31 @@ final class SentQueries {
             request.query.answer.complete(
                     new Call.Query.Result(answer, session.attributes, request.at, request.holders));
         } else if (session.attributes.refusal() != null) {
+            // The refusal's attributes explain it better than its numeric cause.
             request.query.answer.completeExceptionally(session.attributes.refusal());
         } else if (request.query.mayChangeState() && request.query.wasTried && denied.cause().isPassing()) {
-            // A busy server has not looked at what an earlier try did.
+            // An earlier try may have been executed, and a busy server has not checked that. So the dispatcher reports
+            // the outcome as indeterminate.
             dispatcher.fail(request.query, denied.cause().exception());
         } else {
             request.query.answer.completeExceptionally(denied.cause().exception());
         }
     }
 
+    /** Closes the session because a query got no reply in time, unless the node is evidently only slow. */
     private void replyOverdue(Sent request) {
         if (request.query.kind == Call.Query.Kind.RENEWAL) {
-            // A node that answers other renewals is only slow. A new connection would put this one behind them all.
+            // A node that replies to other renewals is only slow. A new connection would put this one behind them all.
             long left = renewedAt + request.query.patience - time.now();
             if (left > 0) {
                 request.overdue = time.after(left, () -> replyOverdue(request));
                 return;
             }
+            // The lease is running out, so try the other nodes now, without waiting for one to announce a leader.
             dispatcher.suspected();
         }
         if (request.query.kind == Call.Query.Kind.WATCH && request.query.session == session) {
+            // This error makes the user's watch report lost contact, and poll again.
             dispatcher.fail(request.query, new TicketingException(TicketingException.Reason.NO_LEADER));
         }
         session.end(DisconnectReason.OVERDUE);

@@ -8,17 +8,21 @@ import java.util.Comparator;
 import java.util.List;
 
 /**
- * Acquires several keys, one after the other. All callers use the same order, so they cannot deadlock. It is created
- * under the backend's lock.
+ * One call of {@link Locker#lockAll}. It acquires the keys one after the other under one deadline, and renews the
+ * earlier ones while it waits. All callers use the same order, so they cannot deadlock. If an acquire fails or an
+ * earlier key is lost, it releases all that it holds.
+ *
+ * <p>The constructor needs the backend's lock.
  */
 final class SetAcquisition extends Pending<TicketSet> {
     private final Backend backend;
     private final List<String> keys;
     private final AcquireOptions options;
     private final long deadline;
+    /** The tickets so far, in the order of {@code keys}. */
     private final List<Ticket> held = new ArrayList<>();
 
-    /** The acquire of the next key; null while there is none. */
+    /** The acquire in progress, or null. */
     private Acquisition next;
 
     /** Checks the keys, and returns them in the order in which they are acquired. */
@@ -29,7 +33,7 @@ final class SetAcquisition extends Pending<TicketSet> {
                     "1 to " + TicketSet.KEYS_MAX + " different keys are needed, not " + different.size());
         }
         different.forEach(Frames::keyBytes);
-        // The order of strings differs from that of their bytes, which other languages use.
+        // Sort by UTF-8 bytes, as the libraries of other languages do. Java's order of strings differs from that.
         return different.stream().sorted(Comparator.comparing(Frames::keyBytes, Arrays::compareUnsigned)).toList();
     }
 
@@ -43,11 +47,13 @@ final class SetAcquisition extends Pending<TicketSet> {
 
     private void acquireNext() {
         String key = keys.get(held.size());
-        // An earlier key is renewed while the call waits. A maximum hold counts from each key's own grant.
+        // Every key but the last must be renewed while the call waits, even if the caller asked for no renewal. Such a
+        // key gets a budget of zero, so that its lost signal comes at the end of its lease, as without renewal. A
+        // maximum hold counts from each key's own grant.
         boolean usesCallersOptions = options.renew() || held.size() == keys.size() - 1;
         AcquireOptions keyOptions = usesCallersOptions ? options : options.withWorkBudget(Duration.ZERO).withRenew();
         long now = backend.time.now();
-        // If the wait is used up, the other keys may still be free.
+        // Once the wait is used up, each remaining key still gets one immediate try, because it may be free.
         Call.AcquireRequest request =
                 now < deadline
                         ? new Call.AcquireRequest(key, keyOptions, deadline)
@@ -56,15 +62,18 @@ final class SetAcquisition extends Pending<TicketSet> {
         next.answer.whenComplete(this::acquired);
     }
 
+    /** Handles the result for one key, and continues with the next. */
     private void acquired(Ticket ticket, Throwable failure) {
         if (failure != null) {
             next = null;
             fail(failure);
         } else if (!next.isUsable(ticket)) {
+            // The acquire stays in next, so that abandon() gives its grant back.
             fail(new TicketingException(TicketingException.Reason.INSUFFICIENT_LEASE));
         } else {
             next = null;
             held.add(ticket);
+            // Until the set is complete, losing this key fails the whole call.
             ticket.lease.lossListener =
                     reason -> fail(ticket.lease.lossException(TicketingException.Reason.LEASE_OVER));
             if (answer.isDone()) return;
@@ -73,16 +82,19 @@ final class SetAcquisition extends Pending<TicketSet> {
         }
     }
 
+    /** Builds the set, and stops the renewals that only served the wait. */
     private void allAcquired() {
         if (!options.renew()) held.forEach(ticket -> ticket.lease.stopAutoRenewal());
         TicketSet set = new TicketSet(backend, held);
-        // An earlier lease may be a third used. If its renewal fails, the lease is insufficient.
+        // An earlier key may have used a third of its lease since its last renewal, and no longer cover the work
+        // budget. Then renew all keys once. If that fails, Pending finds the set unusable, and reports an insufficient
+        // lease.
         if (isUsable(set)) deliver(set);
         else set.renewEach(Lease::renewOnce).whenComplete((remaining, failure) -> deliver(set));
     }
 
     private void deliver(TicketSet set) {
-        // The work starts only now, also under the keys that were granted earlier.
+        // The work starts only now, so its first budget counts from here for the earlier keys too.
         held.forEach(ticket -> ticket.lease.startFirstBudget(options));
         answer.complete(set);
     }

@@ -11,39 +11,52 @@ import java.util.concurrent.TimeoutException;
 import java.util.function.BooleanSupplier;
 
 /**
- * Reports the loss of a ticket or a set of tickets, and notes whether the program has seen it. Every result that can show a
- * loss passes through here. A program that knows of the loss has dealt with it, so {@code close()} throws only if it does not.
+ * Passes the loss of a {@link Ticket} or a {@link TicketSet} to the program, and tracks whether the program has seen
+ * it. Their {@code close()} throws for a loss only if the program has not, because one that knows of the loss has dealt
+ * with it. So every result that can reveal a loss passes through here: a check, a renewal, and the future from
+ * {@code lost()}.
  *
- * <p>Users get futures of that event. Each user may cancel or complete its own, so they cannot all share one. But a
- * loop that only polls must not fill the heap, so a future on which nothing depends is handed out again.
+ * <p>Users may cancel or complete such a future, so they cannot all share one. But a loop that only polls
+ * {@code lost().isDone()} must not fill the heap, so a future without callbacks is handed out again.
  */
 final class Signal {
+    /** The loss itself. It is completed under the backend's lock, so users get futures of their own. */
     private final CompletableFuture<Loss> event;
 
-    /** Reads the clock, completes the event if it is due, and returns whether it has happened. */
+    /** Reads the clock, completes {@code event} if the loss is due, and returns whether the lock is lost. */
     private final BooleanSupplier check;
 
+    /** The futures that were handed out before the loss. */
     private final List<UserFuture> futures = new ArrayList<>();
+    /** The size of {@code futures} above which it is pruned next. It doubles, so that pruning stays cheap. */
     private int pruneAt;
+    /** True once the delivery of the loss to {@code futures} has started. */
     private volatile boolean isRaised;
+    /** True once a check, a renewal or an already completed future has returned the loss to the program. */
     private volatile boolean wasReturned;
 
     /**
-     * A future that notes whether the program has seen its result. {@link CompletableFuture#anyOf} reads a result
-     * without calling any method. So the result counts as seen, unless the program has only checked for it too early.
+     * A future that tracks whether the program has seen its result. That cannot be known exactly, because
+     * {@link CompletableFuture#anyOf} reads a result without calling any method. So the result counts as seen, with one
+     * exception: the program polled the future before the loss, and did nothing with it afterwards.
      */
     private final class UserFuture extends CompletableFuture<Loss> {
-        /** True after a poll or a wait, until the program takes this future again or chains a stage to it. */
+        /** True after a poll or a wait, until the program gets this future again or chains a stage to it. */
         private volatile boolean wasOnlyPolled;
 
+        /** True once the result was returned to the program, or passed to a callback. */
         private volatile boolean wasRead;
 
+        /**
+         * Returns whether the future is incomplete. Unlike {@link #isDone}, this does not count as the program's poll.
+         */
         boolean isPending() {
             return !super.isDone();
         }
 
         boolean wasSeen() {
-            // In this order, because a delivery sets wasRead and then removes the dependents.
+            // Read the dependents before wasRead. A concurrent delivery sets wasRead and then removes the dependents,
+            // so the other order could miss both.
             return getNumberOfDependents() > 0 || wasRead || !wasOnlyPolled;
         }
 
@@ -52,11 +65,12 @@ final class Signal {
             complete(value);
         }
 
+        /** Reads the clock first, so that polling this future is as current as {@link Signal#isLost}. */
         @Override
         public boolean isDone() {
             wasOnlyPolled = true;
             check.getAsBoolean();
-            // The pool may not have delivered it yet.
+            // The pool may not have delivered the loss yet.
             if (isRaised) deliver(event.join());
             return !isPending() && markRead(true);
         }
@@ -83,19 +97,20 @@ final class Signal {
             try {
                 return markRead(super.get(timeout, unit));
             } catch (TimeoutException notYet) {
+                // The loss may be due although no timer has noticed it yet, as after a pause of the process.
                 if (isDone()) return get();
                 throw notYet;
             }
         }
 
-        /** Every stage that is chained to this future starts here. */
+        /** The JDK calls this whenever a stage is chained to this future. That stage will see the loss. */
         @Override
         public <U> CompletableFuture<U> newIncompleteFuture() {
             wasOnlyPolled = false;
             return super.newIncompleteFuture();
         }
 
-        /** A stage that is chained to another future and to this one starts here. */
+        /** The JDK calls this when another future is combined with this one, as by {@code applyToEither}. */
         @Override
         public CompletableFuture<Loss> toCompletableFuture() {
             wasOnlyPolled = false;
@@ -114,13 +129,14 @@ final class Signal {
         event.thenAccept(this::raise);
     }
 
+    /** Checks for a loss on behalf of the program, which has then seen it. */
     boolean isLost() {
         boolean isLost = check.getAsBoolean();
         if (isLost) wasReturned = true;
         return isLost;
     }
 
-    /** Waits for a renewal. */
+    /** Waits for a renewal that the program asked for, and notes if its result reveals a loss. */
     Duration await(CompletableFuture<Duration> renewal) throws InterruptedException {
         try {
             Duration remaining = Answers.await(renewal);
@@ -132,7 +148,7 @@ final class Signal {
         }
     }
 
-    /** Returns the future of a renewal for users. */
+    /** Returns a user's future for a renewal, and notes if its result reveals a loss. */
     CompletableFuture<Duration> async(CompletableFuture<Duration> renewal) {
         CompletableFuture<Duration> noted =
                 renewal.whenComplete(
@@ -145,6 +161,9 @@ final class Signal {
         return Answers.apart(noted, Threads.ANSWERS);
     }
 
+    /**
+     * Returns a future of the loss for the program. It reuses the newest one if that is pending and has no callbacks.
+     */
     synchronized CompletableFuture<Loss> future() {
         if (event.isDone()) {
             wasReturned = true;
@@ -164,11 +183,12 @@ final class Signal {
         return newest;
     }
 
-    /** Returns whether the event has happened, and has reached the program. */
+    /** Returns whether the lock is lost, and the program has seen that. */
     synchronized boolean wasSeen() {
         return wasReturned || isRaised && futures.stream().anyMatch(UserFuture::wasSeen);
     }
 
+    /** Completes the users' futures in a pool, so that their callbacks do not run under the backend's lock. */
     private synchronized void raise(Loss value) {
         prune();
         isRaised = true;

@@ -3,27 +3,37 @@ package ticketing;
 import java.time.Duration;
 
 /**
- * A request about a sticky grant or a run's record that is safe to repeat. {@code name} is the holder's name, or the
- * run's id. {@code seconds} is the lease of the sticky grant or record; 0 is the grant's own. {@code grant} is null if
- * the step goes by name. {@code limit} is 0 unless the step begins an acquire, which the name's grant must satisfy.
+ * One request about a sticky lock or a run of {@link Client#once}. Every step is safe to repeat, so the backend resends
+ * it after a failover. {@link Sticky} and {@link RunCall} show the order in which steps are sent.
+ *
+ * @param name the holder's name for a sticky lock, or the id of a run
+ * @param seconds the lease of the sticky lock, or the lifetime of the run's record. 0 renews a sticky lock for its own
+ *     lease
+ * @param grant the caller's grant on the key, which the server checks, or null if the step needs none
+ * @param limit 0, except in the first step of a sticky acquire. There it is the maximum number of holders that the
+ *     caller accepts, and a grant that the name already has must be at least that strict
  */
 record Step(Kind kind, String key, String name, String label, long seconds, Grant grant, int limit, Attributes attributes) {
-    /** The seconds of a lease without an end. */
+    /** The value of {@code seconds} for a lease without an end. */
     static final long ENDLESS = 0xFFFF_FFFFL;
 
     static final Duration LEASE_MAX = Duration.ofDays(366);
 
     enum Kind {
+        /** Extends the sticky grant of a name, or converts the caller's short grant into one. */
         STICK(0, Call.Query.Kind.STICK),
         /** Asks which run a schedule names. It needs no grant, and changes nothing. */
         NAME_RUN(1, Call.Query.Kind.NAME_RUN),
+        /** Asks whether the run has a record. If it has none, the run begins. */
         BEGIN(1, Call.Query.Kind.BEGIN),
+        /** Begins the run as {@link #BEGIN} does, and writes its record at once. */
         BEGIN_AT_MOST_ONCE(2, Call.Query.Kind.BEGIN),
+        /** Writes the run's record, and releases the grant. */
         FINISH(3, Call.Query.Kind.FINISH),
         /** Reports a failure and releases the grant, but writes no record. */
         RETRY(3, Call.Query.Kind.RETRY);
 
-        /** The step's number in a {@code u}. */
+        /** The protocol's number for this step of a run. {@link #STICK} has a frame of its own, and needs none. */
         final int number;
 
         final Call.Query.Kind query;
@@ -34,15 +44,20 @@ record Step(Kind kind, String key, String name, String label, long seconds, Gran
         }
     }
 
-    /** {@code held} answers a {@code STICK}. {@code record} is the label of a run's record, or null without one. */
+    /**
+     * The reply to a step.
+     *
+     * @param held the name's grant after a {@code STICK}, and otherwise null
+     * @param record the label of the run's record, or null if there is none
+     */
     record Result(StickyGrant held, String record, Attributes attributes) {}
 
-    /** Returns the step that makes a short grant what this acquire by name asks for. */
+    /** Returns the step that converts {@code shortGrant} into the sticky lock that this step asks for. */
     Step converting(Grant shortGrant) {
         return new Step(kind, key, name, label, seconds, shortGrant, 0, attributes);
     }
 
-    /** Returns a sticky lease in seconds, rounded up. */
+    /** Checks a sticky lease, and returns it in seconds, rounded up. {@code what} names it in the error. */
     static long seconds(String what, Duration lease) {
         if (lease.isNegative() || lease.isZero() || lease.compareTo(LEASE_MAX) > 0) {
             throw new IllegalArgumentException(what + " must be 1 second to 366 days, not " + lease);

@@ -4,17 +4,22 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * The calls for sticky locks.
+ * Acquires, renews and releases sticky locks, which belong to a holder's name and outlive the process. The calls block
+ * in their caller's thread, and send one {@link Step} at a time.
  *
- * <p>It handles a caller that dies in the queue or is interrupted: an acquire first gets an ordinary short grant under a
- * claim, and only then converts it. A withdrawal goes by that claim, which a converted grant no longer has.
+ * <p>An acquire first tries to extend a grant that the name already has. If there is none, it waits for an ordinary
+ * <i>short grant</i> of 10 s, and then <i>converts</i> that into the sticky one.
+ *
+ * <p>The short grant handles a caller that dies or is interrupted while it waits: it leaves a lease of 10 s behind, and
+ * not one of days. Abandoning the short acquire is always safe, because a withdrawal names the call's {@link Claim},
+ * which a converted grant no longer has.
  */
 final class Sticky {
     private static final Duration SHORT_LEASE = Duration.ofSeconds(10);
 
     private Sticky() {}
 
-    /** The acquire of the short grant. Its result is that acquire, once it is granted. */
+    /** The acquire of the short grant. Its result is the granted call, so that it can still be abandoned later. */
     private static final class ShortAcquire extends Pending<Call.Acquire> {
         private final Backend backend;
         private final Call.Acquire call;
@@ -35,6 +40,10 @@ final class Sticky {
         }
     }
 
+    /**
+     * Extends the name's grant, or acquires one. It starts over if the name gets the key elsewhere during the wait, or
+     * if the short grant ends before its conversion.
+     */
     static StickyGrant acquire(Backend backend, String key, String holder, Duration lease, AcquireOptions options)
             throws InterruptedException {
         if (options.renew() || options.hasMaxHold() || !options.workBudget().isZero()) {
@@ -53,30 +62,35 @@ final class Sticky {
         }
     }
 
-    /** {@code lease} is null for the grant's own. */
+    /** Extends the name's grant. {@code lease} is null for the grant's own lease. */
     static StickyGrant renew(Backend backend, String key, String holder, Duration lease) throws InterruptedException {
         Step.Result held = runStep(backend, byName(key, holder, "", lease, 0), Backend.RELEASE_TIMEOUT);
         if (held != null) return held.held();
         throw new LockLostException(TicketingException.Reason.LEASE_OVER, key, holder + " does not hold it");
     }
 
-    /** {@code token} is 0 for whichever grant the name has. */
+    /** Releases the name's grant if it has this token. Token 0 matches any. */
     static ReleaseOutcome release(Backend backend, String key, String holder, long token) throws InterruptedException {
         Frames.checkName(key, holder);
-        // Cleanup after an interrupt must still release. Without a token that is safe only while the caller waits.
+        // Cleanup after an interrupt must still release. With a token, the release continues in the background. Without
+        // one it is only safe while the caller waits, so clear the flag until the reply has arrived.
         boolean wasInterrupted = token == 0 && Thread.interrupted();
         CompletableFuture<ReleaseOutcome> answer = backend.releaseName(key, holder, token);
         try {
             return Answers.await(answer);
         } finally {
             synchronized (backend) {
+                // If the wait was interrupted, this tells the backend that the caller has gone.
                 answer.cancel(false);
             }
             if (wasInterrupted) Thread.currentThread().interrupt();
         }
     }
 
-    /** Does a step. Returns null if its grant is not current. */
+    /**
+     * Sends a step, and waits up to {@code timeout} ns for its reply. Returns null if the grant that the step refers to
+     * has ended, or the name has none.
+     */
     static Step.Result runStep(Backend backend, Step step, long timeout) throws InterruptedException {
         if (Thread.interrupted()) throw new InterruptedException();
         CompletableFuture<Step.Result> answer = backend.step(step, timeout);
@@ -87,12 +101,16 @@ final class Sticky {
             throw failure;
         } finally {
             synchronized (backend) {
+                // If the wait was interrupted, this stops the retries.
                 answer.cancel(false);
             }
         }
     }
 
-    /** Extends the name's grant if that satisfies the acquire. Returns null if the name does not hold the key. */
+    /**
+     * Extends the name's grant, or returns null if the name does not hold the key. It throws if the grant cannot
+     * satisfy this acquire, because of its mode or the identity's maximum hold.
+     */
     private static Step.Result extendIfHeld(Backend backend, Step byName, long timeout) throws InterruptedException {
         try {
             return runStep(backend, byName, timeout);
@@ -117,25 +135,31 @@ final class Sticky {
             if (call != null) backend.abandon(call);
             throw interrupted;
         } catch (TicketingException failure) {
+            // Another call has acquired the key under this name, so start over and extend its grant.
             if (failure.refusal == Cause.HELD_BY_NAME) return null;
+            // Without a short grant there is nothing to undo. With one, the conversion has failed, so give it back.
             if (call == null) throw failure;
             backend.abandon(call);
             if (failure.isDefinitive()) throw failure;
+            // The conversion may have been executed, and a withdrawal does not undo it.
             String advice = "the name may hold the key; repeat the call, or release by name";
             throw new TicketingException(TicketingException.Reason.INDETERMINATE, failure.getMessage(), advice);
         }
     }
 
-    /** Leaves time for the step after an answer that came at the end of the wait. */
+    /**
+     * Returns the rest of the call's wait, but at least 5 s, so that a grant at the very end can still be converted.
+     */
     private static long stepTimeout(Call.AcquireRequest request, Time time) {
         return Math.max(request.deadline() - time.now(), Backend.RELEASE_TIMEOUT);
     }
 
+    /** Checks the arguments, and returns the step that extends the name's grant. {@code limit} is 0 for a renewal. */
     private static Step byName(String key, String holder, String label, Duration lease, int limit) {
         Frames.checkName(key, holder);
         boolean isEndless = lease != null && lease.compareTo(AcquireOptions.FOREVER) >= 0;
         long seconds = isEndless ? Step.ENDLESS : lease == null ? 0 : Step.seconds("a sticky lease with an end", lease);
-        // The details are the slot, or the server's reason for a refusal.
+        // DETAILS asks for the grant's slot, or for the server's explanation of a refusal.
         return new Step(Step.Kind.STICK, key, holder, label, seconds, null, limit, Attributes.DETAILS);
     }
 }

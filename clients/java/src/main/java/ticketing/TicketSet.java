@@ -9,7 +9,10 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 
-/** Several locks that are held together. It is lost when any of them is; the others are then no longer renewed. */
+/**
+ * Several locks that are held together, as returned by {@link Locker#lockAll}. If one is lost, the whole set is lost,
+ * and the others are no longer renewed.
+ */
 public final class TicketSet implements AutoCloseable {
     /** The maximum number of keys. */
     public static final int KEYS_MAX = 16;
@@ -18,13 +21,14 @@ public final class TicketSet implements AutoCloseable {
     final List<Ticket> tickets;
     private final Signal lost;
 
-    /** This needs the backend's lock. */
+    /** Joins the tickets, so that the loss of any one is the loss of the set. This needs the backend's lock. */
     TicketSet(Backend backend, List<Ticket> tickets) {
         this.backend = backend;
         this.tickets = List.copyOf(tickets);
         List<Lease> leases = tickets.stream().map(ticket -> ticket.lease).toList();
         CompletableFuture<Loss> loss = new CompletableFuture<>();
-        // The leases refer to the signal, so it must not refer to this set, or forgotten tickets would not be collected.
+        // The leases refer to the signal, and timers keep them alive. So the signal must not refer to this set, or
+        // tickets that the program has dropped would never be collected.
         lost = new Signal(loss, () -> isAnyLost(leases));
         loss.thenRun(() -> leases.forEach(Lease::stopAutoRenewal));
         for (Lease lease : leases) lease.lossListener = loss::complete;
@@ -57,6 +61,7 @@ public final class TicketSet implements AutoCloseable {
 
     /** Returns a future that is completed when any lock is lost, see {@link Ticket#lost}. */
     public CompletableFuture<Loss> lost() {
+        // Read the clock, so that a loss that is due completes the future at once.
         isLost();
         return lost.future();
     }
@@ -92,6 +97,7 @@ public final class TicketSet implements AutoCloseable {
         return "TicketSet" + tickets;
     }
 
+    /** Renews every lease with {@code renew}. The result is the shortest time that then remains. */
     CompletableFuture<Duration> renewEach(Function<Lease, CompletableFuture<Duration>> renew) {
         CompletableFuture<?>[] renewals =
                 tickets.stream().map(ticket -> renew.apply(ticket.lease)).toArray(CompletableFuture[]::new);
@@ -102,7 +108,7 @@ public final class TicketSet implements AutoCloseable {
         return tickets.stream().map(ticket -> ticket.lease.remaining()).min(Comparator.naturalOrder()).orElseThrow();
     }
 
-    /** Returns whether any is lost, and allocates nothing. */
+    /** Checks each lease for a loss. It uses no iterator, because a check promises to allocate nothing. */
     private static boolean isAnyLost(List<Lease> leases) {
         for (int index = 0; index < leases.size(); index++) {
             if (leases.get(index).check()) return true;
@@ -110,6 +116,9 @@ public final class TicketSet implements AutoCloseable {
         return false;
     }
 
+    /**
+     * Releases all locks, and returns the worst outcome. After a loss that is {@code NOT_CURRENT}, even on an error.
+     */
     private CompletableFuture<ReleaseOutcome> startRelease() {
         CompletableFuture<ReleaseOutcome> worst = CompletableFuture.completedFuture(ReleaseOutcome.RELEASED);
         synchronized (backend) {
@@ -118,6 +127,7 @@ public final class TicketSet implements AutoCloseable {
         return isLost() ? worst.handle((outcome, failure) -> ReleaseOutcome.NOT_CURRENT) : worst;
     }
 
+    /** Returns the worse of two outcomes. From best to worst they are RELEASED, OVER and NOT_CURRENT. */
     private static ReleaseOutcome worse(ReleaseOutcome one, ReleaseOutcome other) {
         return one == ReleaseOutcome.NOT_CURRENT || other == ReleaseOutcome.RELEASED ? one : other;
     }

@@ -12,13 +12,19 @@ import java.util.concurrent.RunnableScheduledFuture;
 import java.util.stream.BaseStream;
 
 /**
- * The part of some work that has not happened when it returns: futures, which are awaited, and lazy values, which are refused.
+ * Finds the work that is still outstanding in the value that the work of {@code withLock} or {@code once} has returned.
+ * {@link LeaseWatch} uses it before the lock is released. There are two kinds:
+ *
+ * <ul>
+ *   <li>A future is still running in another thread, so the call waits for it under the lock.
+ *   <li>A <i>lazy value</i>, such as a stream, does nothing until it is consumed, so the call refuses it.
+ * </ul>
  *
  * <p>Handles: work that runs after the release or never, and is reported as a success. Only types are examined, so no
  * result is consumed.
  */
 final class Unfinished {
-    /** The number of finished elements after which a list counts as an ordinary result, so that a long one costs nothing. */
+    /** If a list begins with this many ordinary values, the rest is not examined, so a long result costs nothing. */
     private static final int FINISHED_ELEMENTS_MAX = 16;
 
     /** The types that do their work only when they are consumed. Reactor's and Rx's {@code Flowable} are publishers. */
@@ -32,6 +38,9 @@ final class Unfinished {
             "kotlin.sequences.Sequence",
             "kotlinx.coroutines.flow.Flow");
 
+    /**
+     * Caches whether a class or any supertype is lazy. It compares names, so that those libraries need not be present.
+     */
     private static final ClassValue<Boolean> IS_LAZY = new ClassValue<>() {
         @Override
         protected Boolean computeValue(Class<?> type) {
@@ -70,11 +79,14 @@ final class Unfinished {
         } catch (RuntimeException unreadable) {
             // A view of a collection that another thread changes, or whose session is closed. The work itself has not failed.
         }
-        // The work has given up on these, as invokeAll does at its timeout.
+        // The work itself has cancelled these, as invokeAll does at its timeout, so they are not failures.
         futures.removeIf(Future::isCancelled);
     }
 
-    /** Leaves out other libraries' collections, because reading one may run an ORM's query. */
+    /**
+     * Returns the elements of an array, or of a list or set from the JDK or Guava. Other collections count as empty,
+     * because reading one may run an ORM's query.
+     */
     private static Collection<?> elementsOf(Object result) {
         if (result instanceof Object[] array) return Arrays.asList(array);
         String type = result.getClass().getName();
@@ -82,11 +94,15 @@ final class Unfinished {
         return isPlain && (result instanceof List || result instanceof Set) ? (Collection<?>) result : List.of();
     }
 
-    /** A periodic task never succeeds, so a wait for a list of them, as from {@code shutdownNow}, would keep the lock for ever. */
+    /**
+     * Returns whether a value is a live periodic task. Such a task never succeeds, so waiting for a list of them, as
+     * from {@code shutdownNow}, would keep the lock for ever.
+     */
     private static boolean isPeriodic(Object value) {
         return value instanceof RunnableScheduledFuture<?> task && task.isPeriodic() && !task.isDone();
     }
 
+    /** Notes a value if it is a future or is lazy. */
     private void add(Object value) {
         // The Runnable that runAsync or supplyAsync gives to a pool is a Future that never completes, even if it is run.
         if (value == null || value instanceof AsynchronousCompletionTask) return;
@@ -99,6 +115,7 @@ final class Unfinished {
         return futures.isEmpty() && lazyValues.isEmpty();
     }
 
+    /** Throws a {@link Refusal} if the work returned any lazy value. */
     void refuseLazyValues() {
         if (lazyValues.isEmpty()) return;
         // The caller never gets these, so it cannot close the file or cursor behind a stream, or stop a task.

@@ -7,7 +7,7 @@ package ticketing;
 public final class UnsupportedException extends TicketingException {
     private static final long serialVersionUID = 1L;
 
-    /** True if the server knows the feature, and refuses the value. */
+    /** True if the server knows the feature, but refuses the value, as with an invalid schedule. */
     private final boolean isBadValue;
 
     UnsupportedException() {
@@ -20,7 +20,9 @@ public final class UnsupportedException extends TicketingException {
         isBadValue = cause.equals("bad_attribute");
     }
 
-    /** Returns what a call throws whose arguments were sent as attributes. */
+    /**
+     * Returns an {@link IllegalArgumentException} if the server refused the caller's own argument, and otherwise this.
+     */
     RuntimeException forCaller() {
         return isBadValue ? new IllegalArgumentException(getMessage()) : this;
     }

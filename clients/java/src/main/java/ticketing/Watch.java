@@ -16,17 +16,23 @@ import java.util.function.Function;
  */
 public final class Watch<T> implements AutoCloseable {
     private final Backend backend;
+    /** Polls the server. This class keeps the newest result until a caller asks for it. */
     private final KeyWatch polls;
 
-    /** The backend's lock guards all below. */
+    // The backend's lock guards this field and all below.
     private final List<Next> waiting = new ArrayList<>();
 
+    /** The newest state, or null before the first and after {@link #close}. */
     private T newest;
+    /** The state that callers received last, or null if the next caller should receive the newest one in any case. */
     private T delivered;
+    /** The error that has ended the watch, or null. */
     private Throwable failure;
     private Consumer<Boolean> onContact;
+    /** The newest call of {@code onContact}, which the next one waits for. */
     private CompletableFuture<?> lastReport = CompletableFuture.completedFuture(null);
 
+    /** One call of {@link #next} or {@link #nextAsync}. */
     private final class Next extends Pending<T> {
         Next() {
             waiting.add(this);
@@ -35,7 +41,7 @@ public final class Watch<T> implements AutoCloseable {
 
         @Override
         void abandon() {
-            // A state that its caller did not get is delivered again.
+            // If this call was already given a state, its caller never received that, so deliver it again.
             if (!waiting.remove(this)) delivered = null;
         }
     }
@@ -79,7 +85,7 @@ public final class Watch<T> implements AutoCloseable {
     private void reportContact(boolean hasContact) {
         Consumer<Boolean> callback = onContact;
         if (callback == null) return;
-        // In order, and outside the lock.
+        // Chaining keeps the callbacks in order, and the pool keeps them outside the lock.
         lastReport = lastReport.whenCompleteAsync((done, thrown) -> callback.accept(hasContact), Threads.LEASES);
     }
 
@@ -103,6 +109,7 @@ public final class Watch<T> implements AutoCloseable {
         deliver();
     }
 
+    /** Completes all waiting calls if there is a new state or an error. A new state is delivered before the error. */
     private void deliver() {
         boolean isNews = newest != null && !newest.equals(delivered);
         if (waiting.isEmpty() || !isNews && failure == null) return;
