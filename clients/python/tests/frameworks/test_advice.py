@@ -147,14 +147,13 @@ def test_beat_makes_up_a_missed_tick_but_not_the_tick_of_a_new_schedule(
 ) -> None:
     def is_due_at_start(schedule: str, now: str) -> bool:
         recipe = changed(changed(readme_example("Celery"), "0 * * * *", schedule), 'f"report at {SCHEDULE}"', name)
-        start = f"""
-import celery.beat, freezegun
-with freezegun.freeze_time("{now}"):
-    beat = celery.beat.PersistentScheduler(app, schedule_filename="beat")
-    print(any(entry.is_due().is_due for entry in beat.schedule.values()))
-    beat.close()
+        start = """
+beat = celery.beat.PersistentScheduler(app, schedule_filename="beat")
+print(any(entry.is_due().is_due for entry in beat.schedule.values()))
+beat.close()
 """
-        return finish(python(recipe + start))[0] == "True\n"
+        freeze = f"import celery.beat, freezegun; freezegun.freeze_time({now!r}).start()\n"
+        return finish(python(freeze + recipe + start))[0] == "True\n"
 
     assert not is_due_at_start("30 1 * * *", "2027-03-01 02:00")
     assert is_due_at_start("30 4 * * *", "2027-03-01 12:00") == after_a_change
