@@ -15,12 +15,16 @@ The job is held in its middle by a lock on one account's row, so no fault depend
 A replica that starts after a tick is no standby for that night. So each night spares one replica, which takes over if a
 slow machine costs the runner its lock. A record of a job that runs every minute lasts five minutes, so no call may wait
 longer than that.
+
+The trial takes minutes, so only the full gate runs it. SEED chooses the moments of the faults.
 """
 
 import contextlib
 import itertools
 import json
+import os
 import random
+import sys
 import threading
 import time
 from collections import Counter
@@ -32,8 +36,16 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
-from harness import BINARY, Cluster, await_that, listens, run
-from payment_replicas import Replica
+from harness import (
+    BINARY,
+    PATIENT_TIMERS,
+    Cluster,
+    FolderTest,
+    await_that,
+    listens,
+    run,
+)
+from payment_replicas import Replica, create_database, go_service, python_service
 
 # The job takes the accounts in order, so it has accounts left to lock after the one at which it is held.
 BUSY_ACCOUNTS, HELD_ACCOUNT = ["ann", "bob", "yan", "zoe"], "max"
@@ -41,6 +53,10 @@ ACCOUNTS = [*BUSY_ACCOUNTS, HELD_ACCOUNT]
 OPENING_BALANCE = 1_000_000
 CALLERS = 3
 RUN_ID = "%Y-%m-%dT%H:%MZ"
+SEED = int(os.environ.get("SEED", "1"))
+
+# Lines of each replica's log that are shown after a failure.
+LAST_LINES = 30
 
 
 def tick_of(night: str) -> int:
@@ -300,3 +316,25 @@ class Trial:
         replies = Counter(status for payment in self.payments for status in payment.statuses)
         assert replies[200] and replies[402] and replies[503], f"the callers have seen too little: {replies}"
         return f"{len(nights)} nights, {self.terms} times TERM, replies {dict(replies)}"
+
+
+class Faults(FolderTest):
+    def test_four_replicas_of_each_keep_their_books_through_deploys_crashes_and_an_outage(self) -> None:
+        commands = {"python": python_service(), "go": go_service(self.folder)}
+        psql, trials = self.start_postgresql(), {}
+        for name, command in commands.items():
+            # Without TLS, whose handshakes can time out for minutes on an overloaded machine.
+            cluster = Cluster()
+            cluster.environment |= dict(setting.split("=") for setting in PATIENT_TIMERS)
+            environment = self.environment | create_database(psql, name)
+            trials[name] = Trial(name, command, environment, self.folder, self.enterContext(cluster), SEED)
+            self.addCleanup(trials[name].close)
+        # Side by side, because they mostly wait for the next minute.
+        with ThreadPoolExecutor() as pool:
+            results = {name: pool.submit(trial.run) for name, trial in trials.items()}
+        for name, result in results.items():
+            with self.subTest(name, seed=SEED):
+                for replica in trials[name].replicas if result.exception() else []:
+                    lines = [line for line in replica.log.read_text().splitlines() if not line.startswith("receipt ")]
+                    print(f"--- {replica.name}", *lines[-LAST_LINES:], sep="\n", file=sys.stderr)
+                print(f"{name}: {result.result()}", file=sys.stderr)

@@ -14,6 +14,7 @@ from harness import PATIENCE, ROOT, await_that, free_port, require, run, said
 
 SOURCES = ROOT / "docs/guide/payments"
 PYTHON_ENVIRONMENT = {"PYTHONPATH": str(ROOT / "clients/python/src"), "PYTHONDONTWRITEBYTECODE": "1"}
+GO_ENVIRONMENT = os.environ | {"GOPROXY": "off"}
 
 # Debian's copies of the modules that payments.go imports, so that its build needs no module proxy.
 GO_MODULES = {
@@ -30,24 +31,30 @@ def python_service(sources: Path = SOURCES) -> list[str]:
 
 def go_service(folder: Path, sources: Path = SOURCES) -> list[str]:
     """Likewise. The file has no module of its own, so the linters of Go run here too."""
-    require("Go, lib/pq or robfig/cron", shutil.which("go") and all(map(Path.is_dir, GO_MODULES.values())))
-    module, library = folder / "go", ROOT / "clients/go"
+    module = folder / "go"
     module.mkdir()
     shutil.copy(sources / "payments.go", module)
-    options = {"cwd": module, "env": os.environ | {"GOPROXY": "off"}}
+    command = build_go(module)
+    assert said("gofmt", "-d", ".", cwd=module) == "", "payments.go needs gofmt"
+    said("go", "vet", cwd=module, env=GO_ENVIRONMENT)
+    return command
+
+
+def build_go(module: Path, tree: Path = ROOT) -> list[str]:
+    """Builds the files in a folder with the library of a checkout, and returns the program."""
+    require("Go, lib/pq or robfig/cron", shutil.which("go") and all(map(Path.is_dir, GO_MODULES.values())))
+    library, options = tree / "clients/go", {"cwd": module, "env": GO_ENVIRONMENT}
     said("go", "mod", "init", "payments", **options)
     for version, path in (GO_MODULES | {f"{(library / 'go.mod').read_text().split()[1]}@v0.0.0": library}).items():
         said("go", "mod", "edit", f"-require={version}", f"-replace={version}={path}", **options)
-    assert said("gofmt", "-d", ".", **options) == "", "payments.go needs gofmt"
-    said("go", "vet", **options)
     said("go", "build", "-buildvcs=false", **options)
     return [str(module / "payments")]
 
 
-def create_database(psql: list[str], name: str) -> dict[str, str]:
+def create_database(psql: list[str], name: str, sources: Path = SOURCES) -> dict[str, str]:
     """Makes a database with the page's schema, and returns the variables that select it."""
     said(*psql, "-c", f"CREATE DATABASE {name} ENCODING UTF8 TEMPLATE template0")
-    said(*psql, "-v", "ON_ERROR_STOP=1", "-f", SOURCES / "schema.sql", name)
+    said(*psql, "-v", "ON_ERROR_STOP=1", "-f", sources / "schema.sql", name)
     return {"PGDATABASE": name, "PGSSLMODE": "disable"}
 
 

@@ -151,7 +151,8 @@ class ChangedPayments(FolderTest):
     def test_refused_receipts_hold_up_no_others_and_slow_ones_are_sent_once(self) -> None:
         def check(replica: Replica) -> None:
             for kind, count in (("bad", 12), ("order", 300)):
-                self.sql(replica, f"INSERT INTO payments SELECT '{kind}-' || n, '[]' FROM generate_series(1, {count}) n")
+                rows = f"SELECT '{kind}-' || number, '[]' FROM generate_series(1, {count}) AS number"
+                self.sql(replica, f"INSERT INTO payments {rows}")
             # After nine failures. The tenth delay is longer than any test.
             self.sql(replica, "UPDATE payments SET receipt_attempts = 9 WHERE id LIKE 'bad%'")
             replica.start()
@@ -160,8 +161,9 @@ class ChangedPayments(FolderTest):
             log, sent = replica.log.read_text(), self.sql(replica, SENT)
             self.assertLess(len(sent), 300)
             self.assertEqual(log.count("receipt for"), len(sent))
-            self.assertEqual(log.count("could not mail"), 12)
-            self.assertNotRegex(log, r"(?m)^(not leading|OSError).*no such address")
+            # A refusal that ended the term would be logged as the reason for that.
+            refusals = re.findall(r'(?m): "?no such address"?$', log)
+            self.assertEqual((log.count("could not mail"), len(refusals)), (12, 12))
             delays = "SELECT DISTINCT ceil(extract(epoch FROM receipt_due - now()) / 3600) FROM payments"
             self.assertEqual(self.sql(replica, f"{delays} WHERE id LIKE 'bad%'"), ["9"])
 

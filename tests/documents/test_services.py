@@ -1,23 +1,18 @@
-"""Runs the service of docs/guide/SERVICES.md, in Python and in Go. SEED chooses the moments of the faults."""
+"""Runs the service of docs/guide/SERVICES.md, in Python and in Go. payment_faults.py has its slow trial."""
 
 import contextlib
 import importlib.util
 import itertools
-import os
 import re
 import shlex
 import shutil
-import sys
 import unittest
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
 
 import transcript
 from harness import (
     BINARY,
-    PATIENT_TIMERS,
     ROOT,
-    Cluster,
     FolderTest,
     await_that,
     block,
@@ -27,7 +22,6 @@ from harness import (
     running,
     said,
 )
-from payment_faults import Trial
 from payment_replicas import (
     PYTHON_ENVIRONMENT,
     SOURCES,
@@ -38,12 +32,8 @@ from payment_replicas import (
 )
 
 PAGE = (ROOT / "docs/guide/SERVICES.md").read_text()
-SEED = int(os.environ.get("SEED", "1"))
 TOTAL = "SELECT sum(balance) FROM accounts"
 NIGHT = re.compile(r"[\d-]+T\d\d:30Z")
-
-# Lines of each replica's log that are shown after a failure.
-LAST_LINES = 30
 
 
 class Page(unittest.TestCase):
@@ -126,22 +116,3 @@ class Services(FolderTest):
             self.assertEqual(status(f"id=a&amount=1&{query}"), 500, query)
         orders = self.sql(replica.name, "SELECT id FROM payments WHERE id NOT LIKE 'fee/%' ORDER BY id")
         self.assertEqual(orders.split(), ["order-1", "order-2"])
-
-    def test_four_replicas_of_each_keep_their_books_through_deploys_crashes_and_an_outage(self) -> None:
-        trials = {}
-        for name, command in self.commands.items():
-            # Without TLS, whose handshakes can time out for minutes on an overloaded machine.
-            cluster = Cluster()
-            cluster.environment |= dict(setting.split("=") for setting in PATIENT_TIMERS)
-            environment = self.environment | create_database(self.psql, name)
-            trials[name] = Trial(name, command, environment, self.folder, self.enterContext(cluster), SEED)
-            self.addCleanup(trials[name].close)
-        # Side by side, because they mostly wait for the next minute.
-        with ThreadPoolExecutor() as pool:
-            results = {name: pool.submit(trial.run) for name, trial in trials.items()}
-        for name, result in results.items():
-            with self.subTest(name, seed=SEED):
-                for replica in trials[name].replicas if result.exception() else []:
-                    lines = [line for line in replica.log.read_text().splitlines() if not line.startswith("receipt ")]
-                    print(f"--- {replica.name}", *lines[-LAST_LINES:], sep="\n", file=sys.stderr)
-                print(f"{name}: {result.result()}", file=sys.stderr)

@@ -155,8 +155,8 @@ def try_next_receipt(tokens: Mapping[str, int]) -> bool:
     (payment,) = claimed
     try:
         mail(payment)
-    except Exception as error:
-        log.warning("could not mail %r: %r", payment, error)
+    except Exception:
+        log.exception("could not mail %r", payment)
     else:
         with psycopg.connect() as db:
             db.execute("UPDATE payments SET receipt_sent = true WHERE id = %s", [payment])
