@@ -20,7 +20,8 @@ An outcome is never guessed: :attr:`Error.is_definitive` says whether it is cert
 # - Threads share grants and tickets without a mutex. A lease's term is replaced in one assignment, so either of two
 #   racing renewals leaves a safe deadline (_lease/grant.py).
 # - A forked child drops its parent's threads and connections, and makes its own (_forks.py).
-# - The blocking client's calls and awaited releases run without asyncio tasks, to save turns of the loop (_eager.py).
+# - The blocking client's calls run without asyncio tasks, to save turns of the loop (_eager.py). In both clients, so
+#   does the first release of a ticket with one key, unless it starts in the background.
 
 from ._api.client import Client, current_ticket
 from ._api.ticket import Leadership, Ticket, TicketSet

@@ -50,7 +50,8 @@ class _Unclaimed(Claim):
 
     def __init__(self, call: Claim, release: Release) -> None:
         super().__init__(call.key, lambda _: None)
-        # No later attempt can replace this one's grant, so closing must wait for its reply as soon as no caller does.
+        # Nothing can replace or withdraw this attempt's grant. So once the attempt is abandoned, closing must wait for
+        # its reply, and this flag makes `Session.awaits_late_reply` count it.
         self.is_unwanted = True
         self._call = call
         self._release = release

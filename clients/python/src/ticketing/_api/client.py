@@ -1,8 +1,8 @@
 """The client for programs that use asyncio. The blocking client wraps it.
 
 Each method checks its arguments, and passes the work on: acquires to ``_call/acquiring.py``, jobs to ``_call/once.py``,
-sticky locks to ``_call/sticky.py``, and the rest to the backend. The helpers at the end run a *block*, which is the
-body of ``async with client.lock(...)``, or a job under its ticket.
+sticky locks to ``_call/sticky.py``, and the rest to the backend. The helpers at the end run a job or a *block* under
+its ticket. A block is the body of ``async with client.lock(...)``.
 """
 
 from __future__ import annotations
@@ -396,8 +396,8 @@ class Client:
         name, known, has_contact, patience = _request.check_key(key), 0, True, CONTACT_TIMEOUT
         while True:
             try:
-                # `known` is the version that was last yielded. No state has version 0, so a leader replies to that at
-                # once, which shows that contact is back.
+                # `known` is the version that was last yielded. Without contact, ask for version 0 instead. No state has
+                # that version, so a leader replies at once, which shows that contact is back.
                 asked = known if has_contact else 0
                 state = await self._binding.backend().poll(name, asked, WATCH_WAIT, math.inf, patience)
             except Forbidden:

@@ -274,8 +274,8 @@ class Hold:
             self._renewals.pop().stop()
 
     def _release_now(self) -> Awaitable[ReleaseOutcome]:
-        """Starts the first release unless it has begun, and returns an awaitable for it. Cancelling that does not stop
-        the release."""
+        """Returns an awaitable for the first release. Await it at once, because a new release may not start before
+        that. Cancelling the wait does not stop the release."""
         # `shield` starts the release after `_release_once` has marked the ticket as released. So no other thread sees
         # the lock as held once the request has left.
         return _eager.shield(self._release_once(lambda: self._release_all(is_awaited=True)))
@@ -458,8 +458,8 @@ async def _combine(releases: list[asyncio.Future[ReleaseOutcome]]) -> ReleaseOut
 class BlockGuard:
     """Cancels a block when the lock is lost, and releases the lock after it, except in a child forked meanwhile.
 
-    It turns its own cancellation into :class:`LockLost`, and lets any other cancellation pass. From Python 3.11 on, it
-    tells them apart by the task's count of pending cancellations.
+    It turns its own cancellation into :class:`LockLost`, or swallows it after a resignation. Any other cancellation
+    passes. From Python 3.11 on, the guard tells them apart by the task's count of pending cancellations.
 
     It is a class because a context manager that is made of an asynchronous generator would cost several times as
     much."""
@@ -482,7 +482,7 @@ class BlockGuard:
         self._alarm = Alarm(ticket._binding.call_later, ticket._grants, ticket._until_lost_or_released, self._cancel)
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
-        """Releases the lock, and raises :class:`LockLost` if it was lost, unless the block raised an error of its own.
+        """Releases the lock. If it was lost, this raises :class:`LockLost`, unless the block has an error of its own.
         Returns True, which swallows the exception, if there was none or it was the cancellation for a resignation."""
         ticket = self._ticket
         ticket._is_in_block = False

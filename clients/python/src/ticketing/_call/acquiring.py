@@ -115,8 +115,8 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
     """Acquires one more key, and renews the earlier ``grants`` meanwhile. It fails as soon as one of those is lost."""
     now = asyncio.get_running_loop().time()
     if now >= request.deadline:
-        # The server rounds a wait up to whole seconds, so the previous grant can arrive after the deadline. This key
-        # still gets one immediate try.
+        # The session rounds each request's wait up to whole seconds, so the previous grant can arrive after the
+        # deadline. This key still gets one immediate try.
         request = request._replace(is_immediate=True, deadline=now + TRY_TIMEOUT)
     # A temporary hold renews the earlier keys and reports their loss. No work runs yet, so it needs no work budget.
     earlier = Hold(binding, grants.copy())

@@ -101,8 +101,8 @@ class Cancellation:
 
     def _notice(self, message: object) -> None:
         """Handles a ``cancel`` on a stand-in, and records it if it came from the caller."""
-        # The second case is a cancellation that came while the task was running, as one from a signal handler can. The
-        # task then calls `cancel` itself at its next wait, in the work's context.
+        # The second condition is for a cancellation that came while the task was running, as one from a signal handler
+        # can. The task then calls `cancel` itself at its next wait, in the work's context.
         if self not in _INSIDE.get() or asyncio.current_task(self._loop) is self._task:
             self.is_requested, self._message = True, message
 

@@ -112,7 +112,7 @@ def _unfinished(value: Any, is_job: bool) -> tuple[list[Any], str | None]:
     items: Iterable[Any] = (value,)
     if type(value) in _COLLECTIONS:
         items = (*value, *value.values()) if type(value) is dict else value
-    # If the program has not imported this module, the result cannot come from one of its pools.
+    # If the program has not imported `multiprocessing.pool`, the result cannot come from one of its pools.
     pool = sys.modules.get("multiprocessing.pool")
     lazy = _LAZY if pool is None else (*_LAZY, pool.IMapIterator, pool.ApplyResult)
     # Check each distinct type once, because a result may have millions of items. `isinstance` would also evaluate a

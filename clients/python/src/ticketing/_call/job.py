@@ -139,8 +139,8 @@ class Plan(NamedTuple):
     #: The attributes by which the cluster orders the job's runs: this run's tick, the next tick, and the due time that
     #: follows from them. None for a run with an ``id``.
     ticks: wire.Attributes | None = None
-    #: With a schedule, the request that names the run. Until :meth:`Job.named` has its reply, the id and the wait are
-    #: placeholders.
+    #: With a schedule, the request that names the run. ``wait`` limits that request too. The id is a placeholder until
+    #: :meth:`Job.named` has the reply, which also supplies ``due``, ``ticks``, and the default wait and ``remember``.
     naming: wire.Command | None = None
     #: The Unix time at which a call with a schedule began.
     called_at: float = 0
@@ -188,7 +188,8 @@ class Job:
         held = _request.Options(label=options.get("label", ""), renew=True, retry=True)
         held["max_hold"] = options.get("max_hold")
         wait = options.get("wait", NAMING_WAIT if schedule else per)
-        #: The acquire of the job's key. It was checked as if at time 0, so its ``deadline`` is the length of the wait.
+        #: The acquire of the job's key. It was checked as if at time 0, so its ``deadline`` is the length of the wait,
+        #: or of an immediate try.
         self.request = _request.check(0, wait, lease, budget, held)._replace(is_run=True)
         self._key, self._options = key, options
         self.on_skip = options.get("on_skip")

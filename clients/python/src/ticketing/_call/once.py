@@ -168,8 +168,8 @@ class OnceCall:
 
     async def finish(self, ticket: Ticket, error: Exception | None = None) -> None:
         """Records work that ended by itself, with ``error`` or without. The record takes the place of the release."""
-        # A lazy result is always recorded as a failure. The next caller would only be refused too, after repeating
-        # whatever the work has done.
+        # A lazy result is recorded as a failure even with `retry_failed`, or while the client is closing. The next
+        # caller would only be refused too, after repeating whatever the work has done.
         has_raised = error is not None and not isinstance(error, LazyResult)
         # Nothing is recorded after a loss, by a forked child, or for work that failed while the client was closing.
         if ticket._loss_before_release() or os.getpid() != ticket._process or (has_raised and self._binding.is_closing):

@@ -7,7 +7,8 @@ request, which differ in when they may be repeated:
   ``retry``. All attempts of a call share a claim, so the leader replaces a grant that nobody received. If the call ends
   without a ticket, the claim is withdrawn.
 - A *cleanup* is a release or a withdrawal. It runs in the background, and closing waits for it.
-- A *query* is a renewal, a poll, or a command for a sticky lock or a run.
+- A *query* is a renewal, a poll, or a command for a sticky lock or a run. A cleanup that names a claim is sent as a
+  query too.
 
 Cleanups and queries are safe to repeat, so they go to whichever node leads until one replies.
 """
@@ -79,8 +80,9 @@ class _Call:
 
     def explain(self, error: Error) -> Error:
         """Returns the error of the whole call, whose last attempt ended with ``error``."""
-        # A timeout from the leader proves that no earlier attempt of this call holds the key. A refusal as forbidden,
-        # or because the name holds the key, is also reported as it is.
+        # A timeout from the leader proves that the claim does not hold the key. A refusal as forbidden, or because the
+        # name holds the key, is also reported as it is. None of these rules out a stray attempt, which was sent without
+        # the claim to a server of level 1.
         is_open = self.claim.open_attempts > 0 and not isinstance(error, (LockTimeout, Forbidden, HeldByName))
         # The last attempt surely failed, but an earlier one may hold the key. So the call as a whole is in doubt.
         if error.is_definitive and (is_open or self.claim.stray_attempts > 0):
@@ -167,8 +169,8 @@ class Remote:
             except Busy as error:
                 pause = await self._pause_or_raise(error, request, pause)
             except (Indeterminate, UnknownReason) as error:
-                # The attempt may hold the key. Only a call with `retry` and time left sends another, which replaces any
-                # grant of this one.
+                # The attempt may hold the key. Only a call with `retry` and time left sends another. Except at
+                # level 1, that replaces any grant of this one.
                 if isinstance(error, Indeterminate) and self._is_closing:
                     raise Indeterminate("the client was closed while the call was waiting for the lock") from None
                 if isinstance(error, Indeterminate) and not request.retry:

@@ -30,8 +30,8 @@ _log = logging.getLogger("ticketing")
 
 
 def by_name(op: str, key: str, holder: str, lease: float | None = None) -> wire.Command:
-    """Checks the arguments, and returns a command with the ``op`` of :class:`wire.Command` that extends or releases a
-    name's grant. Without ``lease``, an extension uses the grant's own lease."""
+    """Checks the arguments, and returns a command for a name's grant. ``op`` is "s" to extend the grant, or "x" to
+    release it. Without ``lease``, an extension uses the grant's own lease."""
     if not isinstance(holder, str):
         raise TypeError(f"a holder is a str, not {type(holder).__name__}")
     name = holder.encode()
@@ -76,7 +76,7 @@ async def _acquire(backend: Backend, command: wire.Command, request: Request) ->
                 convert = command._replace(token=short.token, claim=short.claim.secret)
                 return await backend.stick(convert, now() + max(short.remaining(), TRY_TIMEOUT))
             except BaseException as error:
-                # After any other failure, the short grant may still block the key.
+                # Unless the server has reported its end, the short grant may still block the key.
                 if not isinstance(error, LockLost):
                     short.claim.withdraw_if_open()
                 raise

@@ -9,6 +9,8 @@
   makes the choice, and wake the calls that wait.
 
 It also remembers why each address is not connected, so that a call that times out can name the cause.
+
+A *cleanup* is a release, a withdrawal or the finish of a run. Cleanups are still sent while the client closes.
 """
 
 from __future__ import annotations
@@ -474,9 +476,10 @@ class Connections:
             self._loop.call_later(HEARSAY_TIMEOUT, self._check_former_leader, named, named.replies, former)
 
     def _check_former_leader(self, named: Session, replies: int, former: Session) -> None:
-        """Asks ``former`` whether it still leads, if the newly ``named`` leader has sent nothing since its count of
-        ``replies``. An old announcement may name a node that has gone silent, and the true leader does not announce
-        itself again."""
+        """Asks ``former`` whether it still leads, if the newly ``named`` leader has sent nothing since it was named.
+        ``replies`` is its count of replies at that time.
+
+        An old announcement may name a node that has gone silent, and the true leader does not announce itself again."""
         if self._routes.leader() is named and named.replies == replies and self._routes.announces_itself(former.index):
             former.ask_if_leading()
 

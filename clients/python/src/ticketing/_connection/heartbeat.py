@@ -11,10 +11,10 @@ While an acquire or a watch waits, a timer *ticks* every 0.5 s:
 A false alarm would fail the calls that do not retry. So any received byte counts as a sign of life, and an overloaded
 server keeps its connection. The silence is counted in ticks, so a pause of this process counts as only one.
 
-The second job concerns an idle connection that is *outdated*: its node still names a former leader (see routes.py). If
-that node's machine was reset, the connection would never announce that the node now leads. So:
+The heartbeat also tests an idle connection that is *outdated*: its node still names a former leader (see routes.py). If
+that node's machine has rebooted, the connection would never announce that the node now leads. So:
 
-1. After one tick the session writes a *keep-alive*, to which such a machine replies with a TCP reset. The tick is
+1. After one tick the session writes a *keep-alive*, to which such a machine replies with a TCP reset. The delay is
    needed because a former leader may be closing the connection, and a reset could discard its refusals.
 2. If the connection is still outdated, silent and idle 5 s later, it is replaced. An unacknowledged keep-alive stops
    the kernel's own probes, so the dead connection would stay for minutes, until its node may lead again. Replacing it
@@ -70,7 +70,7 @@ class Heartbeat:
         self._keep_alive_timer: asyncio.TimerHandle | None = None
         #: True while the ticks send pings.
         self._is_pinging = False
-        #: The number of ticks since the server's last byte.
+        #: The number of ticks since the server's last byte. :meth:`start` sets it ahead, to make the first probe early.
         self._quiet_ticks = 0
         #: True if no byte has arrived since the connection became outdated.
         self._is_silent = False

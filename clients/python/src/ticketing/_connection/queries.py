@@ -1,8 +1,9 @@
 """Sends the queries of one session, and matches their replies to them.
 
 A *query* is a request that is safe to repeat on any connection: a renewal, a withdrawal, a poll, or a command for a
-sticky lock or a run. Each method of :class:`Queries` writes one, and returns a future for its reply. If the session
-ends or another node leads, that future gets None, and ``remote.py`` sends the query again on the next session.
+sticky lock or a run. :class:`Queries` has a method for each kind, which writes the request and returns a future for its
+reply. If the session ends or another node leads, that future gets None, and ``remote.py`` sends the query again on the
+next session.
 
 The two functions at the end turn a server's refusal into an error.
 """
@@ -107,8 +108,8 @@ class Queries:
 
         frame = wire.encode_renew(lease_s, owner, grant.token, grant.claim.secret, grant.key)
         query = self._send(owner, grant.key, frame, "k", apply)
-        # A renewal is sent with two thirds of the time until the lost signal left. If half of that passes without a
-        # reply, the rest is used to look for another leader.
+        # A renewal normally starts after a third of the time until the lost signal. If the second third passes without
+        # a reply, the last one is used to look for another leader.
         patience = (grant.lease_s - grant.margin) / 3
         timer = self._loop.call_later(patience, self._connection.suspect, self._connection.replies, patience)
         query.timers.append(timer)

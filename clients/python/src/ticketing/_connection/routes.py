@@ -70,7 +70,8 @@ class Routes(Generic[Session]):
         self._nodes: list[_Node[Session]] = [_Node(address) for address in addresses]
         #: The node that counts as the leader by the announcements. It may not be connected.
         self._leader: int | None = None
-        #: The node that last served a request. It is used while no connected node counts as the leader.
+        #: A node that has begun to serve requests while no connected node counted as the leader. It is chosen in place
+        #: of one.
         self._served: int | None = None
         #: The time since which neither of those two is connected.
         self._leaderless_since: float | None = None

@@ -321,7 +321,7 @@ class Session(asyncio.BufferedProtocol):
         if op == "g":
             self._granted(reply)
         elif op == "T":
-            # A timeout: others held the key for the whole wait.
+            # A timeout: the attempt was not granted within its wait.
             error = self._single_server_error() or timed_out(body)
             self._not_acquired(numbers[0], body, error)
         elif op == "b" and numbers[0] in self._acquires:

@@ -75,8 +75,8 @@ class Grant:
         #: False if nothing renews it: the caller got it without renewal, and has not renewed it by hand. The message of
         #: a loss then advises renewal.
         self.is_renewed = True
-        #: Returns the reason why renewals reach no leader, for the message of a loss. Until a renewal fails this is
-        #: ``str``, which returns "".
+        #: Returns the reason why renewals reach no leader, for the message of a loss. Unless a renewal has failed since
+        #: the last successful one, this is ``str``, which returns "".
         self.obstacle: Callable[[], str] = str
         #: Describes the loss, once there is one.
         self.explanation = ""

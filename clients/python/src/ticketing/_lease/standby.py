@@ -60,8 +60,8 @@ class Standby:
         self._new.pop(grant, None)
 
     def start(self, watchdog: Watchdog) -> None:
-        """Runs a watchdog in the thread. If the thread cannot start, none is needed, because it renews nothing
-        either."""
+        """Runs a watchdog in the thread. If the thread cannot start, it renews nothing either, so no watchdog is
+        needed."""
         with contextlib.suppress(RuntimeError, Closed):
             _RUNNER.submit(watchdog.check)
 
