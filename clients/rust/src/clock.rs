@@ -1,21 +1,21 @@
 //! The client's clock, which counts leases, and its timers, which end calls.
 //!
-//! Fault answered by the clock: a client that relies on a lock after the cluster has given it to
-//! another client. `CLOCK_MONOTONIC` stops while a laptop or a virtual machine sleeps, and time
-//! daemons change its speed. So two clocks are read, `CLOCK_BOOTTIME`, which goes on during sleep,
-//! and `CLOCK_MONOTONIC_RAW`, whose speed is not changed. The one on which more time has passed
-//! counts, so an error can only make a lease look shorter.
+//! Handles: a client that relies on a lock after the cluster has given it to another client.
+//! `CLOCK_MONOTONIC` stops while a laptop or a virtual machine sleeps, and time daemons change its
+//! speed. So two clocks are read, `CLOCK_BOOTTIME`, which continues during sleep, and
+//! `CLOCK_MONOTONIC_RAW`, whose speed is not changed. The one on which more time has passed counts,
+//! so an error can only make a lease look shorter.
 //!
 //! These clocks are those of Linux. Elsewhere the client reads the monotonic clock of the standard
 //! library, and the wall clock to notice a sleep. A wall clock that is set forward makes a lease
 //! look shorter; one that is set back leaves the monotonic clock to count. Only a sleep and a step
 //! back within the same lease can make it look longer than it is.
 //!
-//! Faults answered by the timers: tokio's timers panic in a thread that belongs to no runtime, and
-//! a caller that leaves its time limit to the client's tasks waits for ever if nothing runs them.
-//! So the time limit of a caller is kept by the runtime that polls the caller or, outside of any
-//! runtime, by the one that the client was built in. When that one ends, the client ends with it
-//! and so does all that a caller waits for.
+//! Handles: a caller outside the client's runtime. tokio's timers panic in a thread without a
+//! runtime, and a caller that relies on the client's tasks for its time limit waits for ever if
+//! nothing runs them. So a caller's timer runs in the runtime that polls the caller. If there is
+//! none, it runs in the *home* runtime, in which the client was built. When that runtime ends, the
+//! client closes, which ends every call.
 
 use std::future::pending;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::Instant;
 
-/// Stands for a time limit that is too long for the clock.
+/// A stand-in for "no time limit": 30 years, which can be added to an `Instant` without overflow.
 pub(crate) const LONG_TIME: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 /// The source of [`ClockReading`]s.
@@ -55,7 +55,7 @@ impl Clock {
 pub(crate) struct ClockReading {
     /// The clock that never goes back. It comes first, so it decides the order.
     raw: Duration,
-    /// The clock that goes on during sleep.
+    /// The clock that continues during sleep.
     boot: Duration,
 }
 
@@ -86,7 +86,8 @@ impl LeaseValidity {
         self.length.saturating_sub(now.since(self.since))
     }
 
-    /// Returns whether this ends no earlier than `other`, also if both have expired.
+    /// Returns whether this ends no earlier than `other`. It compares the ends and not the
+    /// remaining times, so it also works if both have expired.
     pub(crate) fn outlasts(&self, other: &Self) -> bool {
         let now = self.clock.now();
         self.length.saturating_add(now.since(other.since))
@@ -133,15 +134,15 @@ pub(crate) async fn sleep_until(home: &Handle, moment: Instant) -> Result<(), Jo
     timer.join_next().await.unwrap_or(Ok(()))
 }
 
-/// Awaits `future` until `deadline`; returns `None` if that is reached first. The end of the client
-/// must end `future`.
+/// Awaits `future` until `deadline`; returns `None` if that is reached first. `future` must end
+/// when the client closes, because no timer is left if the `home` runtime ends.
 pub(crate) async fn timeout_at<T>(
     home: &Handle,
     deadline: Instant,
     future: impl Future<Output = T>,
 ) -> Option<T> {
     let over = async {
-        // Boxed, because few calls come this far and each would carry the timer around.
+        // Boxed, because few calls need the timer, and it would enlarge the future of each.
         if Box::pin(sleep_until(home, deadline)).await.is_err() {
             // The runtime has ended, and with it the client, which ends `future`.
             pending::<()>().await;

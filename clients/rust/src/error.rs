@@ -1,4 +1,6 @@
-//! The client's errors, told apart by what a caller does about them.
+//! The client's errors. [`Error`] has one variant for each way in which a caller should react, and
+//! [`AcquireError`] adds the causes. [`DisconnectReason`] is internal: it records why a connection
+//! ended, and so whether its requests may have been executed.
 
 use std::time::Duration;
 use std::{fmt, io};
@@ -23,9 +25,10 @@ pub(crate) const NO_CHALLENGE: &str = "accepted the connection but sent no chall
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The wait is over and the lock was not acquired, because others held it. A server that leads
-    /// said so, or had the request in its queue. For [`Client::once`](crate::Client::once) it can
-    /// also mean that the call waited for longer than a record lasts.
+    /// The wait has expired and the lock was not acquired, because others held it. The leader
+    /// replied with a timeout, or had the request in its queue. For
+    /// [`Client::once`](crate::Client::once) it can also mean that the call waited for longer than
+    /// a record lasts.
     #[error("the wait is over")]
     Timeout,
     /// The server is at one of its limits, in quarantine, or out of disk space;
@@ -63,8 +66,8 @@ pub enum Error {
     UnsupportedOption(String),
     /// The request may have reached a server, and its outcome is unknown. An acquire may have been
     /// granted: it is withdrawn in the background, or else its lease ends it. A release or a
-    /// renewal may have been done. With [`retry`](crate::Acquire::retry), an acquire ends like
-    /// this only if no later attempt settles it.
+    /// renewal may have been done. With [`retry`](crate::Acquire::retry), an acquire ends like this
+    /// only if no later attempt gets a definitive reply.
     #[error(
         "{UNKNOWN} (the request may have reached a server, but no reply came, or this client was \
          closed while the call was waiting)"
@@ -107,7 +110,7 @@ pub enum Error {
     )]
     LeaseOver,
     /// The work under a lock was done, but the lock may have been lost before its end: another
-    /// client released it by its token, or the work blocked its thread until the lease was over.
+    /// client released it by its token, or the work blocked its thread until the lease had expired.
     /// For a renewal: the lock is lost.
     #[error("{LOCK_LOST} (its lease was not renewed in time, or another client released it)")]
     LockLost,
@@ -119,7 +122,7 @@ pub enum Error {
     /// be wrong, [`AcquireError`] and the log report that.
     #[error("no server could be reached")]
     NotConnected,
-    /// Servers were connected, but none that leads took the request in time: the cluster has no
+    /// Servers were connected, but no leader accepted the request in time: the cluster has no
     /// quorum, or no leader yet. The lock was not acquired. Others may hold it or not.
     #[error("no server that leads took the request")]
     NoLeader,
@@ -133,7 +136,7 @@ pub enum Error {
          runtime, such as in each `#[tokio::test]`"
     )]
     RuntimeEnded,
-    /// This client had too many calls under way until the call's time was over. Nothing was sent.
+    /// This client had too many calls in flight until the call's deadline. Nothing was sent.
     #[error("too many calls at once")]
     ClientCapacity,
     /// TLS failed, as with a certificate that is not trusted, or the other end does not speak the
@@ -244,7 +247,7 @@ impl Error {
         )
     }
 
-    /// Returns whether the request may have been sent and has no answer.
+    /// Returns whether the request may have been sent and has no reply.
     pub(crate) fn is_unanswered(&self) -> bool {
         matches!(
             self,
@@ -405,11 +408,11 @@ impl fmt::Display for BusyCause {
 /// The reason why there is no connection to an address: it could not be made, or it ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DisconnectReason {
-    /// The address cannot be reached, or the connection was lost, or an answer did not come in
-    /// time. What was sent may have been done.
+    /// The address cannot be reached, or the connection was lost, or a reply did not arrive in
+    /// time. A request that was sent may have been executed.
     #[default]
     Lost,
-    /// As [`Self::Lost`]: it is still open, but a probe got no answer.
+    /// The connection is still open, but a probe got no reply. Otherwise it is like [`Self::Lost`].
     Dead,
     /// The server refused the whole session: it granted no request that is unanswered, and never
     /// will. A release may have been done.
@@ -417,7 +420,7 @@ pub(crate) enum DisconnectReason {
     /// As [`Self::Refused`], by a node that did not lead during this connection. So no release was
     /// done either.
     NotLeading,
-    /// The server refused the auth token, and so all that was sent behind it.
+    /// The server refused the auth token, and so every request that was sent after it.
     Auth,
     /// The server's certificate did not pass the check.
     #[cfg_attr(
@@ -441,7 +444,7 @@ impl DisconnectReason {
 }
 
 impl From<DisconnectReason> for Error {
-    /// Makes the error of a call of which nothing was sent, for this reason.
+    /// Returns the error of a call that could not be sent for this reason.
     fn from(reason: DisconnectReason) -> Self {
         match reason {
             DisconnectReason::Auth => Self::Auth,

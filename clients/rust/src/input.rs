@@ -35,11 +35,15 @@ pub(crate) fn first_token(file: &[u8]) -> Result<Vec<u8>, String> {
     first.ok_or_else(|| "it contains no token: comments and blank lines do not count".into())
 }
 
+/// Returns whether a line is a comment. A token may also begin with `#`, `;` or `//`, so the line
+/// must contain whitespace, or no letter or digit.
 fn is_comment(line: &str) -> bool {
     let is_marked = line.starts_with(['#', ';']) || line.starts_with("//");
     is_marked && (line.contains(char::is_whitespace) || !line.contains(char::is_alphanumeric))
 }
 
+/// Returns whether an unquoted line could be either a token or something else: a comment, a token
+/// with a comment after it, or the fence of a code block.
 fn is_ambiguous(line: &str) -> bool {
     line.starts_with('#') || line.starts_with("```") || line.contains(" #") || line.contains("\t#")
 }

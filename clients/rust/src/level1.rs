@@ -1,13 +1,14 @@
-//! Acquires at protocol level 1.
+//! Acquires at protocol level 1, which the client speaks to a server below level 4.
 //!
 //! The rest of the client makes every acquire under a claim, which a frame of level 1 cannot carry.
 //! Such an *unclaimed* acquire cannot be replaced or withdrawn, and its grant cannot be renewed.
 //!
 //! Handles: a long wait that uses up the lease. A grant of level 1 does not report how long its
-//! request waited, so its lease counts from the latest moment that is surely before it. The server
-//! decides in the order in which it replies, so a release that is answered before the grant was
-//! also sent before it. While an acquire waits and no release is in flight anyway, a probe is sent
-//! every [`PROBE_INTERVAL`]: a release of token 0, which changes nothing.
+//! request waited, so its lease counts from the latest moment that is surely before the grant. The
+//! server decides in the order in which it replies. So if a release's reply arrives before the
+//! grant, that release was sent before the grant was made. While an acquire waits and no release is
+//! in flight anyway, a probe is sent every [`PROBE_INTERVAL`]: a release of token 0, which changes
+//! nothing. After a wait of 25 s, a lease of 30 s then has about 29 s left, and not 5 s.
 
 use std::time::Duration;
 
@@ -34,9 +35,10 @@ pub(crate) fn unclaimed(acquire: ClaimedAcquire) -> Request {
 
 /// The probes of one connection.
 pub(crate) struct Probes {
-    /// False if none are sent, and leases count from the sending of their acquires.
+    /// False if the user has turned probes off, so that leases count from the sending of their
+    /// acquires.
     is_on: bool,
-    /// The time at which the newest answered release was sent.
+    /// The time at which the newest release that got a reply was sent.
     answered: Option<ClockReading>,
     /// The time from which the next probe is counted.
     quiet_since: Instant,
@@ -61,7 +63,7 @@ impl Probes {
         self.is_on.then(|| self.quiet_since + PROBE_INTERVAL)
     }
 
-    /// Takes the `R` or `N` for a release that was sent at `sent`.
+    /// Records the reply to a release or probe that was sent at `sent`.
     pub(crate) fn release_answered(&mut self, sent: ClockReading) {
         self.answered = self.answered.max(Some(sent));
     }

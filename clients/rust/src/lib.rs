@@ -33,18 +33,16 @@
 //! Every future of this crate can be dropped at any await point. Dropping [`Acquire::run`] releases
 //! its lock, even if the work has started a thread that is still running.
 //!
-//! # The way of a call
+//! # Outcomes
 //!
-//! [`Client`] checks a call and gives it one deadline. The dispatcher passes it to the connection
-//! of the node that leads, or queues it until there is one. That connection's session writes it
-//! together with others and finds the answer to it.
+//! [`Client`] checks a call and gives it one deadline. The call is sent to the node that leads, or
+//! waits until one is connected.
 //!
-//! A call is never in two places, and an acquire is sent a second time only after a definitive
-//! refusal. That is what the client is for. If an outcome is unknown, the client says so
-//! ([`Error::Indeterminate`]) and does not guess.
+//! Without [`Acquire::retry`], an acquire is sent a second time only after a definitive refusal. If
+//! an outcome is unknown, the client returns [`Error::Indeterminate`] and does not guess.
 //!
-//! A grant may arrive when no caller waits for it any more: its future was dropped, or its time was
-//! over, or its connection was lost. The request is then withdrawn in the background, which
+//! A grant may arrive when no caller waits for it any more: its future was dropped, its deadline
+//! has passed, or its connection was lost. The request is then withdrawn in the background, which
 //! releases the grant. A dropped [`Ticket`] is released, too. If that fails, the lease ends it,
 //! unless the call had [`Acquire::retry`]: then the client keeps trying.
 //!
@@ -68,17 +66,17 @@
 //!
 //! # Waiting
 //!
-//! The wait is the time limit of the whole call. The server is told what is left of it, rounded up
-//! to seconds, and answers 100 ms before the end of that time that the wait is over. This answer
-//! may still be on its way when the call's own time is over. So a call waits for one round trip
-//! more, at most half a second. In this time it can only learn that the lock was not acquired.
+//! The wait is the time limit of the whole call. The request carries what is left of it, rounded up
+//! to seconds, and the server sends its timeout 100 ms before that time ends. The timeout may still
+//! be in transit at the call's own deadline. So a call waits for one more round trip, at most half
+//! a second. In this time it can only learn that the lock was not acquired.
 //!
 //! - A call that was sent at once ends with [`Error::Timeout`] then.
 //! - A call that could be sent only later (there was no connection, or an election) may end before
 //!   the server's wait does. It ends with [`Error::Indeterminate`], unless
 //!   [`await_answer`](Acquire::await_answer) is set.
-//! - A call that no server which leads took ends with [`Error::NoLeader`] or
-//!   [`Error::NotConnected`]. [`Error::Timeout`] always means that others held the lock.
+//! - A call that no leader accepted ends with [`Error::NoLeader`] or [`Error::NotConnected`].
+//!   [`Error::Timeout`] always means that others held the lock.
 //! - When a leader crashes, the calls that it has end with [`Error::Indeterminate`]. With
 //!   [`retry`](Acquire::retry) they retry on the next leader. The same holds when a connection
 //!   dies silently, which the client notices within 8 s.
@@ -99,7 +97,22 @@
     allow(unused_variables, reason = "some are only used in log events")
 )]
 
-// Each group uses only those above it.
+// docs/internals/LIBRARIES.md explains the design that all the libraries share, and its terms.
+// This is what is special in Rust:
+//
+// - Tasks. The client spawns tasks in the tokio runtime in which it is built: one for each address,
+//   one for the dispatcher, one for each ticket that renews, and one for the finish of a run. A
+//   call runs in its caller's own task, which may be in another runtime or in none. `blocking`
+//   wraps all this in a runtime with one worker thread.
+// - Shared state. A session's requests belong to its task alone, and the dispatcher sends it
+//   messages. One mutex guards the routes and the dispatcher's queue, one each call's claim, and
+//   one each ticket's lease. No mutex is held across an await.
+// - Cancellation. A caller cancels by dropping a future, so cleanup is in `Drop`. Dropping an
+//   attempt abandons it, dropping a call withdraws its claim, and dropping a grant releases it.
+// - Names. A query is a `Repeatable`, and the margin is the `notice`. Inside the crate, `Call` is
+//   what the dispatcher carries, which for an acquire is one attempt.
+
+// Each group of modules uses only those above it.
 
 mod clock;
 mod error;

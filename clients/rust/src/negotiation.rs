@@ -1,9 +1,11 @@
-//! The level of one connection's server, and its effect on a call. The client speaks levels 1 and
-//! 4, and treats any offer below 4 as level 1.
+//! The protocol level of one connection's server, and its effect on a call. The client speaks
+//! levels 1 and 4, and treats any offer below 4 as level 1. A session asks for the level with a
+//! *hello*, and holds its calls until the reply.
 //!
-//! Fault answered: a call that fails as unsupported although the leader supports it. Any node
-//! answers a hello, and a follower that lags may still offer a lower level. So a call that needs
-//! more than the offer waits for the answer to a probe, which only a leader gives.
+//! Handles: a call that fails as unsupported although the leader supports it. Any node replies to a
+//! hello, and a follower that lags may still offer a lower level. So a call that needs more than
+//! the offer waits for the reply to a *probe*. Only a leader gives that reply. A follower refuses
+//! the session instead, and the call moves on.
 
 use wire::{HELLO_KEY, Level};
 
@@ -11,8 +13,8 @@ use crate::level1::PROBE_KEY;
 
 /// The state of the negotiation.
 ///
-/// The hello and the probes are releases of token 0. A parameter `ask` queues one for the given
-/// key and returns its number.
+/// The hello and the probes are releases of token 0, which change nothing. The parameter `ask` of a
+/// method queues such a release for the given key, and returns its number in the session.
 #[derive(Default)]
 pub(crate) struct Negotiation {
     /// True once the server has offered level 4. A level never falls.
@@ -20,22 +22,27 @@ pub(crate) struct Negotiation {
     phase: Phase,
 }
 
-/// A number is that of the release whose answer is awaited.
+/// The progress of the negotiation.
 #[derive(Clone, Copy, Default)]
 enum Phase {
+    /// No hello was sent.
     #[default]
     Unasked,
+    /// The hello, which has this number, is waiting for its reply.
     Asked(u64),
     /// The node has offered its level, and may not be the leader.
     Offered,
+    /// The offer is too low for a call. The probe with this number will show whether the node
+    /// leads.
     Confirming(u64),
+    /// The node leads, so a call that needs more than its offer is unsupported.
     Confirmed,
 }
 
-/// The fate of a request, given what is known of the server's level.
+/// The next step of a request, given what is known of the server's level.
 pub(crate) enum Placement {
     Send,
-    /// It waits for the negotiation.
+    /// The request waits for the negotiation.
     Hold,
     Unsupported,
 }
@@ -46,12 +53,13 @@ impl Negotiation {
         self.phase = Phase::Asked(ask(HELLO_KEY));
     }
 
-    /// Returns whether the hello has no answer.
+    /// Returns whether the hello is waiting for its reply.
     pub(crate) fn is_greeting(&self) -> bool {
         matches!(self.phase, Phase::Asked(_))
     }
 
-    /// Decides about a request, and starts the negotiation that it has to wait for.
+    /// Returns whether a request is sent, held or failed. Queues the hello or the probe, if the
+    /// request must wait for one.
     pub(crate) fn place(
         &mut self,
         needs_level_4: bool,
@@ -68,7 +76,7 @@ impl Negotiation {
         Placement::Hold
     }
 
-    /// Returns the number of the release whose answer is awaited.
+    /// Returns the number of the hello or probe whose reply is awaited.
     pub(crate) fn awaited(&self) -> Option<u64> {
         match self.phase {
             Phase::Asked(number) | Phase::Confirming(number) => Some(number),
@@ -76,7 +84,7 @@ impl Negotiation {
         }
     }
 
-    /// Takes an `H`.
+    /// Handles the server's offer of a level, which may also arrive unasked.
     pub(crate) fn offered(&mut self, level: Level) {
         self.has_level_4 |= level >= Level::Four;
         if let Phase::Unasked | Phase::Asked(_) = self.phase {
@@ -84,7 +92,8 @@ impl Negotiation {
         }
     }
 
-    /// Takes an `N` for the [awaited](Self::awaited) release: the leader offers nothing more.
+    /// Handles the reply "not current" to the [awaited](Self::awaited) hello or probe. Only a
+    /// leader sends that, so no higher level is available.
     pub(crate) fn declined(&mut self) {
         self.phase = Phase::Confirmed;
     }

@@ -1,5 +1,9 @@
-//! Asking for a lock: the arguments are checked, the call gets its one deadline, and its grant
-//! becomes a ticket.
+//! The request for a lock, and the first and last steps of an acquire.
+//!
+//! [`Acquire`] is the public builder, and collects its options in a [`LockRequest`]. Awaiting it
+//! checks those options, and fixes one deadline for the whole call. [`CheckedAcquire`] then makes
+//! the attempts. Finally the grant is wrapped in a [`Ticket`], with its lost signal and its
+//! renewals.
 
 use std::fmt::{self, Display};
 use std::marker::PhantomData;
@@ -25,11 +29,12 @@ pub const DEFAULT_WAIT: Duration = Duration::from_secs(10);
 /// The lease of an acquire unless it is set: 30 s.
 pub const DEFAULT_LEASE: Duration = Duration::from_secs(30);
 
-/// The time limit of an immediate try, which the server answers at once.
+/// The time limit of an immediate try, to which the server replies at once.
 pub(super) const IMMEDIATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request for a lock, made by [`Client::lock`](crate::Client::lock). Awaiting it sends it and
-/// returns the [`Ticket`]. It borrows nothing, and a clone asks for the same once more.
+/// returns the [`Ticket`]. It borrows nothing, and a clone is a separate request with the same
+/// options.
 ///
 /// [`Client::lock_all`](crate::Client::lock_all) makes one that returns [`TicketSet`], and
 /// [`Client::acquire_sticky`](crate::Client::acquire_sticky) one for a sticky lock.
@@ -75,15 +80,18 @@ pub(super) struct LockRequest {
     pub(super) holder: Option<String>,
     /// True if the label is only for a new sticky grant.
     pub(super) keeps_label: bool,
+    /// The maximum number of holders that the key may have: 1 for an exclusive lock.
     permits: usize,
     is_urgent: bool,
+    /// True if even the first attempt reports a wait without a time limit.
     announces_wait: bool,
     /// See [`Self::renewal`].
     renewal: Renewal,
     max_hold: Option<Duration>,
-    /// `None` if it follows from the budget.
+    /// `None` if the time of the lost signal follows from the budget.
     pub(super) loss_policy: Option<LossPolicy>,
-    /// True for a block, or a job with a budget: no failed renewal cuts its first budget short.
+    /// True for the closure of `run`, and for a job with a budget. A failed renewal then brings no
+    /// lost signal until the work has had one full budget.
     pub(super) keeps_budget: bool,
 }
 
@@ -146,7 +154,7 @@ impl<Held> Acquire<Held> {
     }
 
     /// Sets the time limit of the whole call, connecting and queueing included: 0 to 255 s,
-    /// fractions of a second rounded up. 0 is one immediate try, whose answer may take 5 s. With
+    /// fractions of a second rounded up. 0 is one immediate try, whose reply may take 5 s. With
     /// [`retry`](Self::retry) it may be longer, and the call keeps its place in the queue.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.request.wait = wait;
@@ -167,10 +175,10 @@ impl<Held> Acquire<Held> {
     /// Lets the call end with the server's wait, which can be up to a second after its own.
     ///
     /// A server counts whole seconds from when it gets the request. So after a late connection or a
-    /// change of leader, its answer that the wait is over comes after the call's own end, which is
-    /// then [`Error::Indeterminate`]. With this the call ends with that answer, or with a grant
-    /// that comes before it. It waits half a second longer for that answer, in case the server or
-    /// this process is slow.
+    /// change of leader, the server's timeout arrives after the call's own deadline, and the call
+    /// fails with [`Error::Indeterminate`]. With this option the call ends with the server's
+    /// timeout, or with a grant that comes before it. It waits half a second longer for that reply,
+    /// in case the server or this process is slow.
     pub fn await_answer(mut self) -> Self {
         self.request.await_answer = true;
         self
@@ -181,12 +189,12 @@ impl<Held> Acquire<Held> {
     /// [`Error::Indeterminate`] and [`Error::Busy`]. The call also outlasts the rotation of a token
     /// or certificate.
     ///
-    /// There are never two holders by this. If the lost request was granted, the new one replaces
+    /// A retry never creates two holders. If the lost request was granted, the new one replaces
     /// that grant, so the key does not stay blocked. An [old server](crate#older-servers) cannot do
     /// that.
     ///
-    /// A release or withdrawal that gets no answer in its 5 s continues in the background, for ten
-    /// minutes or until the client is closed.
+    /// A release or withdrawal that gets no reply in its first 5 s continues in the background, for
+    /// ten minutes or until the client is closed.
     pub fn retry(mut self) -> Self {
         self.request.retries = true;
         self
@@ -490,6 +498,7 @@ impl LockRequest {
         }
     }
 
+    /// Acquires the request's one key, and returns its ticket.
     async fn send(self) -> Result<Ticket, AcquireError> {
         let (keys, checked) = self.check()?;
         let grant = self.grant(&keys[0], &checked).await?;
@@ -498,7 +507,7 @@ impl LockRequest {
         Ok(ticket)
     }
 
-    /// Acquires the keys one after the other, see [`crate::api::ticket_set`].
+    /// Acquires the keys one after the other, under one deadline. See [`crate::api::ticket_set`].
     async fn send_all(self) -> Result<TicketSet, AcquireError> {
         let (keys, mut checked) = self.check()?;
         let mut tickets = Vec::with_capacity(keys.len());
@@ -514,11 +523,13 @@ impl LockRequest {
                 grant = self.grant(key, &checked) => grant?,
             };
             let mut ticket = self.ticket(grant, &checked);
+            // This key must stay held while the call waits for the later ones.
             if tickets.len() + 1 < keys.len() {
                 self.keep_renewed(&mut ticket, &checked);
             }
             tickets.push(ticket);
-            // This key took a part of a second, which the server's next wait does not count.
+            // The next request's wait is rounded up to seconds, so the server's timeout comes after
+            // the call's deadline. Await it, or the outcome would be indeterminate.
             checked.await_answer = !checked.immediate;
         }
         for ticket in &mut tickets {
@@ -531,7 +542,8 @@ impl LockRequest {
         Ok(TicketSet::new(tickets))
     }
 
-    /// Acquires one key, and reports it if the caller waits for itself.
+    /// Acquires one key. Warns if the caller already holds it, and adds the likely causes to an
+    /// error.
     pub(super) async fn grant(
         &self,
         key: &Key,
@@ -586,6 +598,7 @@ impl LockRequest {
         }
     }
 
+    /// Starts the ticket's automatic renewals, unless they are running.
     fn keep_renewed(&self, ticket: &mut Ticket, checked: &CheckedAcquire) {
         let notice = self
             .loss_policy(checked, self.renewal() != Renewal::Off)
@@ -596,6 +609,9 @@ impl LockRequest {
         ticket.keep_renewed(interval, self.permits == 1);
     }
 
+    /// Returns the policy for the lost signal. An explicit notice always applies. Otherwise a
+    /// ticket that `renews` has the request's policy, or one work budget of notice, and any other
+    /// ticket is lost at its deadline.
     fn loss_policy(&self, checked: &CheckedAcquire, renews: bool) -> LossPolicy {
         let lease = Duration::from_nanos(checked.lease.nanos());
         // At most half, so that a budget which is close to the lease leaves time to renew.
@@ -607,10 +623,13 @@ impl LockRequest {
         }
     }
 
+    /// Checks the options, so that a mistake fails before anything is sent, and fixes the call's
+    /// deadline. Returns the keys in the order of acquiring.
     pub(super) fn check(&self) -> Result<(&[Key], CheckedAcquire), Error> {
         let started = Instant::now();
         let keys = self.keys.as_deref();
         let keys = keys.map_err(|fault| Error::InvalidInput(fault.clone()))?;
+        // Only a call that retries can wait for longer than one request can.
         let wait = match self.retries {
             true if self.wait > FRAME_WAIT_MAX => self.wait.min(LONG_TIME),
             _ => Duration::from_secs(seconds(self.wait, "wait", 0, u8::MAX)?.into()),
@@ -635,6 +654,7 @@ impl LockRequest {
             || keys.len() > 1
             || self.is_urgent
             || self.holder.is_some();
+        // Sticky locks and runs have no backlog: a late release could overtake a run's finish.
         let has_backlog = self.retries && self.holder.is_none() && !self.is_run;
         let terms = ClaimTerms {
             limit,
@@ -649,7 +669,7 @@ impl LockRequest {
             retries: self.retries,
             backlog: has_backlog.then(|| Arc::clone(&self.dispatcher.backlog)),
             is_urgent: self.is_urgent,
-            // A lock that is free is granted to the first attempt, which so needs no attribute.
+            // A free lock is granted to the first attempt, so that one needs no attribute.
             forever_from: (wait == LONG_TIME).then_some(if self.announces_wait { 1 } else { 2 }),
         };
         let immediate = wait.is_zero();
@@ -684,16 +704,16 @@ pub(crate) async fn release_after_work(ticket: Ticket) -> Result<(), Error> {
     held.then_some(()).ok_or(Error::LockLost)
 }
 
-/// Does the same for several locks.
+/// Releases the locks of work that has just ended. Fails if any may have been lost before.
 pub(crate) async fn release_all_after_work(tickets: TicketSet) -> Result<(), Error> {
     let within_lease = !tickets.remaining().is_zero();
     let held = was_lock_held(&tickets.release().await, within_lease);
     held.then_some(()).ok_or(Error::LockLost)
 }
 
-/// Returns whether the lock was held until the end of the work. The server's answer to the release
-/// decides that. Without one the client's own clock does: `within_lease` is what it said at the end
-/// of the work.
+/// Returns whether the lock was held until the end of the work. The server's reply to the release
+/// decides that. Without a clear reply the client's own clock does: `within_lease` is true if the
+/// lease had not expired when the work ended.
 fn was_lock_held(released: &Result<ReleaseOutcome, Error>, within_lease: bool) -> bool {
     match released {
         Ok(ReleaseOutcome::Released) => true,

@@ -1,4 +1,6 @@
-//! The client: how it is built, and what it offers.
+//! The client and its builder. Building a client starts its tasks: one connector for each address,
+//! and the dispatcher. The client's methods check their arguments, and pass the call to the
+//! dispatcher, or return a request that does so when it is awaited.
 
 use std::fmt::{self, Display};
 use std::path::PathBuf;
@@ -27,17 +29,17 @@ use crate::connection::reconnect::{keep_connected, keep_followed, random};
 use crate::lease::renewal::RenewableGrant;
 use crate::{Acquire, Elect, Error, Leaders, Obstacle, ReleaseOutcome, Ticket, TicketSet, Watch};
 
-/// The most addresses that a client can have.
+/// The maximum number of addresses that a client can have.
 pub const ADDRESSES_MAX: usize = 16;
 
-/// The most addresses of leaders that a client keeps beside the configured ones.
+/// The maximum number of announced leaders that a client dials besides the configured addresses.
 const FOLLOWED_MAX: usize = 8;
 
 /// Where `ticketing dev` listens.
 pub(super) const DEV_ADDRESSES: [&str; 3] = ["127.0.0.1:5225", "127.0.0.1:5226", "127.0.0.1:5227"];
 
 /// A client of one server or cluster. It is cheap to clone. When the last clone and the last ticket
-/// are dropped, it finishes the releases under way and closes its connections. A drop cannot wait
+/// are dropped, it finishes the releases in flight and closes its connections. A drop cannot wait
 /// for those releases, so await [`close`](Self::close) before `main` returns.
 #[derive(Clone)]
 pub struct Client(pub(crate) DispatcherHandle);
@@ -121,8 +123,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Connects with TLS, and does for its settings what [`token_source`](Self::token_source) does
-    /// for the auth token.
+    /// Connects with TLS, and calls `source` for new settings whenever a certificate fails the
+    /// check. Otherwise it works like [`token_source`](Self::token_source).
     #[cfg(feature = "tls-no-provider")]
     pub fn tls_source(mut self, source: impl Fn() -> Option<Tls> + Send + Sync + 'static) -> Self {
         self.tls.source = Some(Arc::new(source));
@@ -130,7 +132,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the number of acquires that may be under way at once: 1 to 16,384. It is 1,024 unless
+    /// Sets the number of acquires that may be in flight at once: 1 to 16,384. It is 1,024 unless
     /// set. Further ones wait for a place, within their own time limit.
     pub fn acquires_max(mut self, acquires: usize) -> Self {
         self.acquires_max = acquires;
@@ -139,11 +141,11 @@ impl ClientBuilder {
 
     /// Turns probing on or off; it is on unless set. It matters only at protocol level 1.
     ///
-    /// With it, the client sends a release of token 0 each second while an acquire waits. It
-    /// changes nothing, but a lease can be counted from the newest one that was answered before the
-    /// grant. Without it, a lease counts from the sending of the acquire, so a long wait can use it
-    /// up. Probing is safe only with servers that answer in the order in which they decide, as
-    /// those of this project do.
+    /// With probing, the client sends a release of token 0 each second while an acquire waits. Such
+    /// a probe changes nothing, but the lease can be counted from the newest probe whose reply came
+    /// before the grant. Without probing, the lease counts from when the acquire was sent, so a
+    /// long wait can use it up. Probing is safe only with servers that reply in the order in which
+    /// they decide, as those of this project do.
     pub fn probing(mut self, probing: bool) -> Self {
         self.probing = probing;
         self
@@ -185,6 +187,8 @@ impl ClientBuilder {
         self.start(Transport::Memory(network), clock, random)
     }
 
+    /// Checks the settings, and spawns the client's tasks in the current runtime. Tests pass their
+    /// own `transport`, `clock` and source of jitter.
     pub(crate) fn start(
         self,
         transport: Transport,
@@ -216,7 +220,8 @@ impl ClientBuilder {
         // A certificate proves that the announced address belongs to the cluster.
         let follows = self.follow_leader.unwrap_or(transport.is_verified());
         let followed_max = if follows { FOLLOWED_MAX } else { 0 };
-        // The default list also serves a developer who starts one single server.
+        // Several addresses normally require a cluster. The default list is exempt, so that it also
+        // works for a developer who starts one single server.
         let is_default = count == DEV_ADDRESSES.len()
             && addresses
                 .iter()
@@ -469,7 +474,7 @@ impl Client {
     /// # Errors
     ///
     /// Those of [`Ticket::release`], and [`Error::InvalidInput`] if `key` is not valid, and
-    /// [`Error::ClientCapacity`] if 16,384 others were under way all the time.
+    /// [`Error::ClientCapacity`] if 16,384 others were in flight for the whole time.
     pub async fn release(
         &self,
         key: impl TryInto<Key, Error: Display>,
@@ -493,6 +498,7 @@ impl Client {
         self.release_grant(check_key(key), token, Some(claim)).await
     }
 
+    /// Releases a grant that has no ticket, by its token and, if that is known, its claim.
     async fn release_grant(
         &self,
         key: Result<Key, String>,
@@ -511,12 +517,12 @@ impl Client {
             .await
     }
 
-    /// Returns once a request could be sent: there is a connection to the node that leads, as far
-    /// as is known before it is asked. Calls work without this, too.
+    /// Returns once a request could be sent: the client is connected to the node that it believes
+    /// to lead. You need not call this before other calls.
     ///
     /// # Errors
     ///
-    /// - When `timeout` is over: [`Error::NotConnected`], [`Error::NoLeader`],
+    /// - When `timeout` has expired: [`Error::NotConnected`], [`Error::NoLeader`],
     ///   [`Error::UnknownReason`].
     /// - At once, as waiting does not help: [`Error::Auth`], [`Error::Protocol`],
     ///   [`Error::Closed`], [`Error::RuntimeEnded`].
@@ -531,10 +537,10 @@ impl Client {
         self.dispatcher().is_connected()
     }
 
-    /// Returns the leader's address if a node has refused a request because of it, there is no
-    /// newer news, and it is not among the client's addresses. Calls fail until another node
-    /// leads. Build the client with this address, too, or with [`ClientBuilder::follow_leader`];
-    /// with that, an address that stays here can't be reached.
+    /// Returns the leader's address, if a node has redirected the client there, the address is not
+    /// among the client's, and nothing newer is known. Calls fail until another node leads. To fix
+    /// that, add the address, or turn on [`ClientBuilder::follow_leader`]. If that is already on
+    /// and this keeps returning an address, the client cannot reach it.
     pub fn unlisted_leader(&self) -> Option<String> {
         self.dispatcher().unlisted_leader()
     }

@@ -1,7 +1,8 @@
 //! Asks the leader whether it would refuse a run, for `ticketing once --dry-run`.
 //!
-//! The question is a begin under token 0, which is never granted. The leader checks its attributes,
-//! rights and quotas as usual. The lock table then finds no runner, and changes nothing.
+//! The request is a run's first step, its *begin*, under token 0, which is never granted. The
+//! leader checks its attributes, rights and quotas as usual. The lock table then finds no runner,
+//! and changes nothing.
 
 use tokio::time::Instant;
 use wire::{CLAIM_BYTES, Claim, Envelope, Key, Owner, Request, Run, RunStep, Token};

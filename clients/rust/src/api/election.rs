@@ -1,4 +1,5 @@
-//! Leader election among the users' processes: the holder of a key leads.
+//! Leader election among the users' processes: the holder of a key leads. A candidate is an acquire
+//! that renews and waits without a time limit, and a [`Leadership`] wraps its ticket.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -62,6 +63,7 @@ impl Elect {
         self
     }
 
+    /// Checks the options, and waits until this candidate leads.
     async fn send(self) -> Result<Leadership, Error> {
         let budget = self.work_budget.unwrap_or_default();
         if budget >= self.lease {
@@ -101,15 +103,17 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    /// Repeats `request` until it is granted, or fails in a way that waiting does not mend.
+    /// Repeats `request` until it is granted, or fails in a way that waiting does not fix.
     ///
-    /// After an unknown outcome this is as safe as [`Acquire::retry`], for the same reason.
+    /// Repeating it after an unknown outcome is safe: the failed call has no ticket, so nothing
+    /// acts on a grant that it may have got.
     async fn win(request: Acquire) -> Result<Self, Error> {
         loop {
             let next = Instant::now() + CAMPAIGN_INTERVAL;
             match request.clone().await_answer().await {
                 Ok(ticket) => {
-                    // The work may run in another task than the one that resigns.
+                    // Resigning must fire the lost signal, because the work may run in another
+                    // task.
                     ticket.held.signal_release();
                     return Ok(Self { ticket });
                 }

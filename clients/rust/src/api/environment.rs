@@ -26,6 +26,7 @@ impl ClientBuilder {
     }
 }
 
+/// Reads the settings through `lookup`, which tests replace. An empty variable counts as unset.
 fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<ClientBuilder, Error> {
     let variable = |name: &str| match lookup(name).map(OsString::into_string) {
         None => Ok(None),
@@ -64,6 +65,7 @@ fn from_variables(lookup: impl Fn(&str) -> Option<OsString>) -> Result<ClientBui
     }
 }
 
+/// Trusts the certificate authorities in the file at `path`, which is read again after a refusal.
 #[cfg(feature = "tls-no-provider")]
 fn trust(builder: ClientBuilder, path: &str) -> Result<ClientBuilder, String> {
     let mut builder = builder.tls(crate::Tls::read(path.as_ref())?);

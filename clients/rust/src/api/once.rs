@@ -1,4 +1,8 @@
-//! The description of a run: its id, its options and the label of its record.
+//! The description of a run: its id, its options and the label of its record. [`Once`] is the
+//! public builder, and `check` turns it into the values that [`run`](super::run) sends.
+//!
+//! A run's id is a tick of a cron schedule, which the leader computes, or the number of a period
+//! since 1970, or a text of the caller's.
 
 use std::fmt::Display;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -48,7 +52,7 @@ pub struct Once {
     pub(super) not_before: Option<Instant>,
     pub(super) remember: Option<Duration>,
     pub(super) due: Option<SystemTime>,
-    /// For a run that a server or the command line has named.
+    /// The run's place in its schedule, if a server or the command line has named the run.
     pub(super) tick: Option<RunTick>,
     grace: Option<Duration>,
     pub(super) at_most_once: bool,
@@ -61,6 +65,7 @@ pub struct Once {
     pub(super) max_hold: Option<Duration>,
 }
 
+/// The way in which a run gets its id.
 #[derive(Clone, Debug)]
 pub(super) enum RunId {
     Schedule { cron: String, tz: String },
@@ -222,9 +227,9 @@ impl Once {
     }
 
     /// Sets how long the call waits while another runner holds the job's key. Unless set, it is one
-    /// period, until the next tick, or without a limit for an id. The end of the run is also sent
-    /// for this long, and for at least ten minutes, until a leader answers. Once the client is
-    /// closed, ten minutes are the limit.
+    /// period, until the next tick, or without a limit for an id. After the work, the run's record
+    /// is resent for this long, and for at least ten minutes, until a leader replies. Once the
+    /// client is closed, ten minutes are the limit.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = Some(wait);
         self
@@ -273,13 +278,15 @@ impl Once {
         Ok(run.key.record().clone())
     }
 
+    /// Returns the work budget. By default it is a third of the lease, and at most half of the
+    /// maximum hold.
     pub(super) fn budget(&self) -> Duration {
         let half_hold = self.max_hold.unwrap_or(Duration::MAX) / 2;
         self.work_budget.unwrap_or(half_hold.min(self.lease / 3))
     }
 
-    /// Checks the options. The id and the defaults of a schedule are placeholders until a server
-    /// has named the run.
+    /// Checks the options, and computes the run's id, times and defaults. The id and the defaults
+    /// of a schedule are placeholders until a server has named the run.
     pub(super) fn check(&self, job: Key) -> Result<CheckedRun, Error> {
         let mut due = self.due.map(unix_seconds);
         let (mut not_before, mut tick) = (self.not_before, self.tick);
@@ -296,6 +303,7 @@ impl Once {
                 // A longer period would outlast its record, and run twice.
                 check_finite(*period, "period")?;
                 let called = SystemTime::now();
+                // A call just before a boundary belongs to the next period, and sleeps until then.
                 let now = called + EARLY_MAX.min(*period / 10);
                 let number = |time| unix_seconds(time) / period.as_secs();
                 let own = number(self.at.unwrap_or(now));
@@ -308,6 +316,7 @@ impl Once {
                     due: due.unwrap_or(end),
                     late: 0,
                 });
+                // By default, the next run is due by the end of the next period.
                 due = due.or((number(now) + 2).checked_mul(period.as_secs()));
                 if self.at.is_none() {
                     let start = Duration::from_secs(number(now) * period.as_secs());
@@ -357,6 +366,7 @@ impl Once {
         })
     }
 
+    /// Returns the limit on attempts, if there is one. `at_most_once` is a limit of 1.
     fn check_attempts(&self) -> Result<Option<u16>, Error> {
         let conflict = |other| {
             Err(invalid(format!(
@@ -405,6 +415,7 @@ pub(super) fn label(runner: &str, suffix: &str) -> Result<Label, Error> {
     Label::try_from([runner.unwrap_or_default(), suffix].concat()).map_err(invalid)
 }
 
+/// Returns the default label of a runner, such as `web-1:4711`.
 fn host_and_process() -> String {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
     let from_variable = |name| std::env::var(name).ok();

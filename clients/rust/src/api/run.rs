@@ -1,19 +1,22 @@
-//! Running a job once: acquire its key, begin, work, and finish.
+//! Running a job once: acquire its key, begin, work, and finish. A *run* is one execution of a job,
+//! and its *record* on the server shows that it is done. The *runner* is the caller that holds the
+//! job's key. It sends two *steps*: the *begin* asks whether the run has a record, and the *finish*
+//! writes one. With a limit on attempts, the begin already writes the record.
 //!
 //! Handles: a runner that has lost the key and records its run over its successor's. The server
 //! checks the runner's grant in each step. A finish writes the record and releases the key in one
 //! step, so the next caller cannot come between the two.
 //!
 //! Handles: a caller that waits for so long that the record of its run has expired. Once `remember`
-//! has passed, a missing record proves nothing, so the call fails and does not work.
+//! has passed, a missing record proves nothing, so the call fails without doing the work.
 //!
 //! Handles: work that ends during an outage, and would be repeated. Its finish is resent for at
 //! least ten minutes, whatever is left of the lease. That is safe, because the cluster refuses a
 //! finish whose grant has ended. Work that ended after the loss sends none. The finish runs in a
 //! task of its own, so it survives the cancellation of its call for [`FINISH_GRACE`].
 //!
-//! Handles: work that fails because a shutdown has closed its client, and that the standby would
-//! skip. Such a run gets no record, and its key is released.
+//! Handles: work that fails because a shutdown has closed its client, and that a standby would then
+//! skip as done. Such a run gets no record, and its key is released.
 //!
 //! Handles: work that would begin before its tick or period, and so read yesterday's date. An early
 //! call sleeps, and continues as if it had been made on time.
@@ -147,7 +150,8 @@ impl Client {
         };
         let done = {
             let mut work = pin!(work(&ticket));
-            // After a stall, the work takes no step before its renewal, which wakes `lost`.
+            // After a stall the lease may be in doubt. The work is not polled until a renewal has
+            // decided that. The renewal wakes `lost`, and so this whole future.
             let step = poll_fn(|context| match ticket.held.is_in_doubt() {
                 true => Poll::Pending,
                 false => work.as_mut().poll(context),
@@ -177,6 +181,8 @@ impl Client {
         let run = once.check(job)?;
         let key = run.key.clone();
         let remember = Duration::from_secs(run.remember.seconds().expect("it is finite").into());
+        // A record may have expired once the call has waited for `remember`. The sleep of an early
+        // call does not count.
         let early = run.not_before.unwrap_or(called) - called;
         let is_too_late = || clock.now().since(began) >= early + remember;
         sleep_if_early(&self.0, &run).await?;
@@ -206,6 +212,7 @@ impl Client {
         ended
     }
 
+    /// Waits for the job's key, with retries and renewal. Warns if there is no leader for long.
     async fn acquire_job(&self, run: &CheckedRun, once: &Once) -> Result<Ticket, Error> {
         let mut acquire = self.lock(run.key.job(), once.budget()).lease(once.lease);
         if let Some(max_hold) = once.max_hold {
@@ -213,6 +220,7 @@ impl Client {
         }
         let request = &mut acquire.request;
         request.is_run = true;
+        // Without a stated budget, a stall alone must not lose the lock: see `lease::held`.
         match once.work_budget {
             Some(_) => request.keeps_budget = true,
             None => request.loss_policy = Some(LossPolicy::DefaultNotice(once.budget())),
@@ -265,6 +273,9 @@ impl Ticket {
         self.begin_in_time(run, is_too_late).await
     }
 
+    /// Begins the run, and decides what the caller does next. `is_too_late` returns whether a
+    /// record could have expired during the wait. A caller that is already too late only *peeks*:
+    /// it asks for the record, and changes nothing.
     async fn begin_in_time(
         &mut self,
         mut run: CheckedRun,
@@ -286,7 +297,7 @@ impl Ticket {
 
     /// Records the run that has [begun](Self::begin_run) and releases the lock, in one step. The
     /// `outcome` ends the record's label: `ok`, `failed`, `exit N` or `signal N`. It is resent
-    /// until a leader answers: for ten minutes, or for the run's [wait](Once::wait) if that is
+    /// until a leader replies: for ten minutes, or for the run's [wait](Once::wait) if that is
     /// longer and the client is open. Drop the future to give up earlier. To leave a run
     /// unrecorded, call [`fail_run`](Self::fail_run), or [`release`](Self::release) the ticket,
     /// which counts as an interruption.
@@ -312,6 +323,7 @@ impl Ticket {
             .await
     }
 
+    /// Stops the renewals, and sends the finish. Every failure becomes [`Error::NotRecorded`].
     async fn record_run(mut self, outcome: &str, attributes: Attributes) -> Result<(), Error> {
         self.end_work().map_err(not_recorded)?;
         self.send_record(outcome, attributes)
@@ -324,6 +336,8 @@ impl Ticket {
         (!self.retire()).then_some(()).ok_or(Error::LockLost)
     }
 
+    /// Sends the finish, which writes the record and releases the lock. It gives up early if the
+    /// client has been closed for [`FINISH_TIMEOUT_MIN`].
     async fn send_record(mut self, outcome: &str, attributes: Attributes) -> Result<(), Error> {
         let answer = tokio::select! {
             biased;
@@ -333,6 +347,7 @@ impl Ticket {
             }
         };
         record_label(answer.reply)?;
+        // The finish has released the lock.
         self.grant.disarm();
         Ok(())
     }
@@ -357,6 +372,9 @@ impl Ticket {
             .await
     }
 
+    /// Sends a finish that reports a failure, and leaves the run to the next caller. Falls back to
+    /// a plain release if the lock was lost, or if the finish fails for another reason than an
+    /// outage.
     async fn fail(
         mut self,
         outcome: &str,
@@ -384,7 +402,8 @@ impl Ticket {
         })
     }
 
-    /// Ends the run of work that has returned.
+    /// Ends the run after its work has returned. The run is recorded, unless the work failed and
+    /// either the client is closing or `retry_failed` is set.
     pub(crate) async fn end_once(
         self,
         is_ok: bool,
@@ -407,12 +426,13 @@ impl Ticket {
         outcome: RunOutcome,
         warning: UnrecordedWarning,
     ) -> Result<(), Error> {
-        // Here and not in the task, which may start after the time of the lost signal.
+        // Check for a loss here and not in the task, which may start only after the lost signal.
         self.end_work().map_err(not_recorded)?;
         let timeout = self.run.as_ref().expect("it has begun").finish_timeout;
         let (mut reply, answer) = oneshot::channel();
         let (caller, dispatcher) = (self.dispatcher.clone(), self.dispatcher.clone());
-        // Closing waits for this place, so a program that exits afterwards keeps the grace.
+        // Closing waits for this permit, so a program that closes its client before it exits still
+        // gives the finish its time.
         let place = dispatcher.limits.admit_background_release();
         caller.runtime().spawn(async move {
             let _place = place;
@@ -437,7 +457,8 @@ impl Ticket {
         recorded.map_err(not_recorded)
     }
 
-    /// Returns the label of the run's record, and the server's warning.
+    /// Sends the begin. Returns the label of the run's record and the server's warning, if there
+    /// are any. Without a record the caller is to work, and the job counts as running.
     async fn begin(
         &mut self,
         mut run: CheckedRun,
@@ -467,6 +488,7 @@ impl Ticket {
         Ok((record, details.parse(name::WARNING)))
     }
 
+    /// Sends the finish of the run that has begun, and returns the server's reply.
     async fn finish(&self, outcome: &str, attributes: Attributes) -> Result<StickyAnswer, Error> {
         let Some(run) = &self.run else {
             return Err(invalid("no run has begun under this ticket"));
@@ -476,6 +498,7 @@ impl Ticket {
             Ok(_) => outcome,
             Err(_) => outcome_of(outcome).as_str(),
         };
+        // A run that is left to the next caller is repeated in any case, so it gets only 5 s.
         let timeout = match attributes.get(name::RETRY) {
             Some(_) => RELEASE_TIMEOUT,
             None => run.finish_timeout,
@@ -519,7 +542,7 @@ impl Ticket {
     }
 }
 
-/// Returns the outcome of a run whose label ends with `text`.
+/// Returns the outcome of a run whose label ends with `text`: anything but success is a failure.
 fn outcome_of(text: &str) -> RunOutcome {
     match RunOutcome::of_label(text) {
         RunOutcome::Ok => RunOutcome::Ok,
@@ -531,7 +554,7 @@ fn not_recorded(cause: Error) -> Error {
     Error::NotRecorded(Box::new(cause))
 }
 
-/// Returns `time` after the client is closed, or after this call if that is later.
+/// Waits until the client begins to close, and then for `time`.
 async fn closed_for(dispatcher: &Dispatcher, time: Duration) {
     dispatcher.lifecycle.reached(ClientPhase::Closing).await;
     // Without a runtime, there is nothing left to wait for.
@@ -549,6 +572,8 @@ async fn sleep_if_early(dispatcher: &Dispatcher, run: &CheckedRun) -> Result<(),
     Ok(())
 }
 
+/// Returns the attributes of a begin: when the next run is due, the run's place in its schedule,
+/// and the options `peek` and `max_attempts`.
 pub(super) fn begin_attributes(run: &CheckedRun) -> Attributes {
     let tick = run.tick;
     // A step without any attribute would get no details, and would remove the due time.
@@ -572,13 +597,15 @@ pub(super) fn begin_attributes(run: &CheckedRun) -> Attributes {
     if run.is_peek {
         attributes = attributes.with(name::PEEK, "");
     }
+    // A limit of one attempt needs no attribute, because the step itself implies it.
     match run.max_attempts {
         Some(attempts @ 2..) => attributes.with(name::MAX_ATTEMPTS, attempts),
         _ => attributes,
     }
 }
 
-/// Returns the label in the reply to a step, if the run has a record.
+/// Returns the label in the reply to a step, if the run has a record. The only other reply that
+/// reaches this point is a refusal because the runner's grant has ended.
 fn record_label(reply: Reply) -> Result<Option<Label>, Error> {
     match reply {
         Reply::Run {

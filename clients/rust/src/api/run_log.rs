@@ -10,7 +10,8 @@ use wire::{Label, RunKey};
 use crate::connection::dispatcher::Dispatcher;
 use crate::{Once, logging};
 
-/// Far longer than a failover, which needs no attention.
+/// The time without a leader after which a run warns. A failover is far shorter, and needs no
+/// attention.
 const NO_LEADER_WARNING_AFTER: Duration = Duration::from_secs(30);
 
 /// The number of runs whose warnings a client does not repeat.
@@ -19,6 +20,7 @@ const WARNED_RUNS_MAX: usize = 64;
 /// Warns of a run that began and has no confirmed record. It does so when it is dropped, which also
 /// covers a panic and a cancelled call.
 pub(crate) struct UnrecordedWarning {
+    /// `None` once the warning is disarmed.
     key: Option<RunKey>,
     at_most_once: bool,
     max_attempts: Option<u16>,
@@ -37,6 +39,7 @@ impl UnrecordedWarning {
         self.key.as_ref().expect("only `disarm` takes it")
     }
 
+    /// Drops the warning without logging it, because the record is confirmed.
     pub(super) fn disarm(mut self) {
         self.key = None;
     }
@@ -57,11 +60,13 @@ impl Drop for UnrecordedWarning {
     }
 }
 
+/// Warns that a run's record shows only its start, so that other callers skip the run.
 fn left_as_started(key: &RunKey) {
     let (record, hint) = (key.record(), forget_hint(key));
     logging::warn!(%record, "a run ended, and stays recorded as started; {hint}");
 }
 
+/// Logs a run that was skipped because of its record: as a warning, unless it had succeeded.
 pub(super) fn skipped(key: &RunKey, label: &Label) {
     let (record, label, hint) = (key.record(), label.as_str(), forget_hint(key));
     if label.ends_with(" ok") {
@@ -85,6 +90,8 @@ pub(super) fn warning(dispatcher: &Dispatcher, key: &RunKey, warning: Option<Str
     }
 }
 
+/// Warns of a call that waited for too long to do the work. `wrote_record` is true if its begin has
+/// recorded a start all the same.
 pub(super) fn too_late(key: &RunKey, remember: Duration, wrote_record: bool) {
     logging::warn!(
         record = %key.record(),
@@ -96,8 +103,8 @@ pub(super) fn too_late(key: &RunKey, remember: Duration, wrote_record: bool) {
     }
 }
 
-/// Warns once if the wait for the job's key, or to record its run, is a wait for a server. Never
-/// returns.
+/// Warns once if the client has no leader for [`NO_LEADER_WARNING_AFTER`]. It never returns, so
+/// callers run it beside their own wait, in a `select!`.
 pub(super) async fn warn_without_leader(dispatcher: &Dispatcher, key: &RunKey) -> Infallible {
     let reason = dispatcher.leaderless_for(NO_LEADER_WARNING_AFTER).await;
     let last_error = dispatcher.settings.dialer.last_error().clone();
@@ -109,6 +116,7 @@ pub(super) async fn warn_without_leader(dispatcher: &Dispatcher, key: &RunKey) -
     pending().await
 }
 
+/// Returns the advice on how to remove the run's record.
 fn forget_hint(key: &RunKey) -> String {
     let [id, job] = [key.id(), key.job().as_str()].map(shell_word);
     format!("`ticketing once --forget --id {id} {job}` lets it run again")

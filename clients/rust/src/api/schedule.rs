@@ -1,4 +1,6 @@
-//! Lets the leader name the run of a cron schedule, so that all clients use the same parser.
+//! Lets the leader *name* the run of a cron schedule, so that all clients use the same parser. The
+//! client sends the schedule and its own time, and the leader replies with the run's id, its tick,
+//! and when the next run is due. This happens before the job's key is acquired.
 //!
 //! Handles: an outage that lasts past the next tick. The request carries the caller's clock from
 //! the start of the call, so every retry names the same run. It changes nothing on the server.
@@ -26,7 +28,8 @@ const NAMING_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 impl Once {
     /// Replaces a schedule by the id and the defaults of its current run. The request for them is
-    /// retried for `timeout`, if there is one.
+    /// retried for `timeout`, or by default for [`NAMING_TIMEOUT`]. Any other kind of run is
+    /// returned unchanged.
     pub(super) async fn resolve_schedule(
         mut self,
         dispatcher: &Dispatcher,
@@ -68,8 +71,9 @@ impl Once {
         let wait = self.wait.unwrap_or(until_due);
         self.id = RunId::Text(id.to_owned());
         self.remember = self.remember.or(remember);
-        // A service calls its job at each start, so the leader is not told that a call is late,
-        // and does not warn of it. The command line names its runs itself, and does tell.
+        // A service calls its job at each start, so the library never reports a call as late, and
+        // the leader does not warn of that. The command line names its runs itself, and does report
+        // it.
         self = self.ticks(ticks, 0);
         self.due = self.due.or(Some(due));
         self.wait = Some(wait.saturating_sub(started.elapsed()));
@@ -77,13 +81,16 @@ impl Once {
     }
 }
 
-/// Sends the question until it has an answer other than busy. A `timeout` of 0 allows one try.
+/// Sends the attributes in `question`, retries while the leader is busy, and returns the reply's
+/// attributes. A `timeout` of 0 allows one try.
 async fn ask_leader(
     dispatcher: &Dispatcher,
     key: &RunKey,
     question: Attributes,
     timeout: Duration,
 ) -> Result<Attributes, Error> {
+    // The question travels in a begin under token 0, which no grant has. The other fields only have
+    // to be valid.
     let run = Run {
         step: RunStep::Begin,
         remember: StickyLease::from_seconds(1).expect("it is in range"),

@@ -1,9 +1,9 @@
 //! Sticky locks, which belong to a name and outlive their process.
 //!
-//! Handles: a long lease that no caller knows of. The wait is for an ordinary short grant, which
-//! is withdrawn like any other, and only a caller that has received it converts it. Dropping the
-//! short grant releases it by its claim, which a converted grant no longer has. So that is safe
-//! whatever became of the convert.
+//! Handles: a long lease that no caller knows of. The call first waits for an ordinary *short
+//! grant* of 10 s, which is withdrawn like any other. Only a caller that has received that grant
+//! *converts* it into a sticky one. Dropping the short grant releases it by its claim, which a
+//! converted grant no longer has. So the drop is safe whether or not the conversion took effect.
 //!
 //! Handles: a release that reaches the server after its caller has given up and acquired again.
 //! A release first looks the token up, and then ends only the grant with that token.
@@ -30,7 +30,8 @@ use crate::{Acquire, AcquireError, Client, Error, ReleaseOutcome, logging};
 /// The lease of a sticky lock that lasts until it is released.
 pub const FOREVER: Duration = Duration::MAX;
 
-/// The lease of the grant that is converted. A caller that dies before that blocks the key so long.
+/// The lease of the grant that is converted. A caller that dies before the conversion blocks the
+/// key for this long.
 const SHORT_LEASE: Duration = Duration::from_secs(10);
 
 /// A lock that a name holds. It is a plain value: nothing renews it, and its drop releases nothing.
@@ -80,7 +81,8 @@ impl Client {
         let keys = check_key(key).map(|key| vec![key]);
         let mut acquire = Acquire::new(self.0.clone(), keys, Duration::ZERO);
         acquire.request.holder = Some(holder.to_owned());
-        // The request by name takes a part of a second, which the server's wait does not count.
+        // The first request, by name, uses part of a second. The server's wait is rounded up to
+        // seconds, so its timeout comes after the call's deadline, and must be awaited.
         acquire.lease(lease).retry().await_answer()
     }
 
@@ -161,8 +163,9 @@ impl Client {
         let key = check_key(key).map_err(invalid)?;
         let holder: HolderName = holder.parse().map_err(invalid)?;
         let (dispatcher, deadline) = (self.dispatcher(), Instant::now() + RELEASE_TIMEOUT);
-        // Closing waits for this place and admits no new request, so both are taken up front.
-        // Otherwise it would stop the release between its two steps.
+        // Take both permits now: one for the two requests, and one that closing waits for. A
+        // closing client admits no new request, and would otherwise stop the release between its
+        // two steps.
         let permit = Arc::new(dispatcher.limits.admit_renewal()?);
         let _place = dispatcher.limits.admit_release(deadline).await?;
         let look_up = Request::Stick(Box::new(Stick {
@@ -238,7 +241,8 @@ impl Acquire<StickyGrant> {
                 .then(|| checked.terms.label.clone()),
         };
         let mut deadline = checked.deadline;
-        // Each round waits for a grant, so the deadline of that wait ends the loop.
+        // Each round extends the name's grant if it has one. Otherwise it waits for a short grant,
+        // and converts that. The deadline of that wait ends the loop.
         loop {
             if let Some(grant) = stick(dispatcher, by_name.clone(), deadline).await? {
                 return Ok(grant);
@@ -247,6 +251,7 @@ impl Acquire<StickyGrant> {
             // A wait that ends at its last moment still leaves time for the next step.
             deadline = deadline.max(Instant::now() + RELEASE_TIMEOUT);
             let mut short = match waited {
+                // The name got the key during the wait, so the next round finds its grant.
                 Err(failure) if failure.refusal == Some(Cause::HeldByName) => continue,
                 waited => waited?,
             };
@@ -271,7 +276,8 @@ impl IntoFuture for Acquire<StickyGrant> {
     }
 }
 
-/// Extends or converts a grant. Returns `None` if there is none.
+/// Extends the name's sticky grant, or converts a short one. Returns `None` if there is no such
+/// grant.
 async fn stick(
     dispatcher: &Dispatcher,
     request: Stick,
@@ -295,7 +301,8 @@ async fn stick(
     }))
 }
 
-/// Sends an `s` or `u`, and warns once if the server would forget it in a restart.
+/// Sends a request about a sticky lock or a run, as [`send`] does. Warns once if the server would
+/// forget the result in a restart.
 pub(super) async fn send_and_warn(
     dispatcher: &Dispatcher,
     key: Key,
@@ -315,7 +322,8 @@ pub(super) async fn send_and_warn(
     Ok(answer)
 }
 
-/// Sends an `s`, `x` or `u` to whichever node leads. Every refusal but `ended` is an error.
+/// Sends a request about a sticky lock or a run to whichever node leads. A refusal because the
+/// grant has ended is returned as a reply. Every other refusal is an error.
 async fn send(
     dispatcher: &Dispatcher,
     key: Key,

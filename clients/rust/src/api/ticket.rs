@@ -1,4 +1,6 @@
-//! A lock that is held.
+//! The ticket: a lock that is held. It joins the [`Grant`], whose drop releases the lock, the
+//! [`HeldLease`], which counts the time, and the [`Renewer`]. The types that describe a run are
+//! here too, because a ticket carries the run that has begun under it.
 
 use std::fmt;
 use std::future::Future;
@@ -20,8 +22,10 @@ use crate::lease::renewal::{RenewableGrant, Renewer};
 /// release to be sent, await [`Client::close`](crate::Client::close) before the program exits.
 #[must_use = "dropping a ticket releases the lock"]
 pub struct Ticket {
+    /// `Some` while the lock renews automatically.
     renewer: Option<Renewer>,
     pub(super) grant: Grant,
+    /// The lease that each renewal requests.
     lease: Lease,
     pub(super) held: Arc<HeldLease>,
     /// Keeps the connections open for the release.
@@ -36,9 +40,11 @@ pub struct Ticket {
 /// The arguments of a run, checked.
 pub(super) struct CheckedRun {
     pub(super) key: RunKey,
+    /// The time for which the run's record is kept.
     pub(super) remember: StickyLease,
     /// How long its finish is resent.
     pub(super) finish_timeout: Duration,
+    /// The caller's label, with which the record's label begins.
     pub(super) runner: Label,
     pub(super) grace_seconds: Option<u64>,
     /// With a limit, the begin writes the record, which counts the attempts.
@@ -49,12 +55,14 @@ pub(super) struct CheckedRun {
     pub(super) tick: Option<RunTick>,
     /// The caller will not work, so the begin only asks whether the run has a record.
     pub(super) is_peek: bool,
+    /// The part that the work sees, through [`Ticket::run`].
     pub(super) facts: Run,
 }
 
 /// The time that a scheduled run stands for, in seconds from 1970.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RunTick {
+    /// The run's own tick, or the start of its period.
     pub(super) at: u64,
     /// The tick of the following run.
     pub(super) next: u64,
@@ -65,7 +73,8 @@ pub(super) struct RunTick {
 }
 
 impl CheckedRun {
-    /// Makes it a peek, which records no start and moves no due time.
+    /// Turns the begin into a *peek*, which only asks whether the run has a record. It records no
+    /// start, and moves no due time.
     pub(super) fn make_peek(&mut self) {
         (self.is_peek, self.max_attempts, self.facts.due) = (true, None, None);
     }
@@ -136,11 +145,13 @@ impl Ticket {
         self.held.limit_hold(max_hold);
     }
 
-    /// Stops using the lease. Returns whether it was lost before.
+    /// Stops using and renewing the lease. Returns whether it was lost before.
     pub(super) fn retire(&mut self) -> bool {
         // In this order, because the end of the renewals would apply a default notice.
         let was_lost = self.held.retire();
         self.renewer = None;
+        // Without a claim, a late release could end the next holder's grant: a server that has
+        // restarted may have reused the token.
         if was_lost && !self.grant.is_safe_to_release() {
             self.grant.disarm();
         }
@@ -151,6 +162,7 @@ impl Ticket {
         self.held.hold_remaining()
     }
 
+    /// Returns the fields that a renewal needs, or `None` if an old server granted the lock.
     fn renewable(&self) -> Option<RenewableGrant> {
         Some(RenewableGrant {
             claim: self.grant.claim?,
@@ -185,7 +197,7 @@ impl Ticket {
     }
 
     /// Returns the time for which the lock is surely still held. It is counted from before the
-    /// server granted or last renewed it, on a clock that goes on while the machine sleeps. It is
+    /// server granted or last renewed it, on a clock that continues while the machine sleeps. It is
     /// zero once the lock is [lost](Self::lost).
     pub fn remaining(&self) -> Duration {
         self.held.remaining()
@@ -297,7 +309,7 @@ impl Ticket {
     ///
     /// After each of them the lock ends with its lease at the latest. If it was acquired with
     /// [`retry`](crate::Acquire::retry), the release continues in the background.
-    /// - [`Error::Indeterminate`]: there was no answer.
+    /// - [`Error::Indeterminate`]: there was no reply.
     /// - [`Error::NotConnected`], [`Error::NoLeader`], [`Error::Auth`], [`Error::Protocol`],
     ///   [`Error::UnknownReason`]: the release was not sent.
     /// - [`Error::Closed`], [`Error::RuntimeEnded`]: the client was closed.
@@ -321,12 +333,13 @@ impl Ticket {
         Ok(ReleaseOutcome::NotCurrent)
     }
 
+    /// Sends the release, and returns its outcome. From its submission on, a drop sends no other.
     async fn send_release(&mut self) -> Result<ReleaseOutcome, Error> {
         let (grant, dispatcher) = (&mut self.grant, &self.dispatcher);
         let deadline = Instant::now() + RELEASE_TIMEOUT;
-        // Until there is a place for the release, a drop of this future drops the grant, which is
-        // released in the background then. If no place becomes free, the same happens, and the
-        // outcome of that is not known here.
+        // The grant stays armed until the release has a permit. So if this future is dropped first,
+        // or no permit becomes free, the grant is released in the background, with an outcome that
+        // is not known here.
         let permit = dispatcher.limits.admit_release(deadline).await;
         let permit = permit.map_err(|error| match error {
             Error::ClientCapacity => Error::Indeterminate,
@@ -350,7 +363,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        // Before the drop of the grant releases it.
+        // This runs before the grant is dropped, which sends the release.
         self.retire();
     }
 }

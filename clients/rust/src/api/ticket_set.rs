@@ -1,8 +1,8 @@
 //! Several locks that are held together.
 //!
-//! Fault answered: two callers that each hold a key which the other one waits for. Every caller
-//! acquires its keys in the order of their bytes, so waits cannot form a cycle. The earlier keys
-//! are renewed while it waits for a later one, and all are released if that fails.
+//! Handles: two callers that each hold a key which the other one waits for. Every caller acquires
+//! its keys in the order of their bytes, so waits cannot form a cycle. The earlier keys are renewed
+//! while it waits for a later one, and all are released if that fails.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! Following the holders of a key.
+//! The public watch, which follows the holders of a key. [`KeyPoller`] does the polling.
 
 use std::fmt;
 
@@ -33,7 +33,7 @@ impl Watch {
 
     /// Calls `listener` from within [`next`](Self::next): with `false` when the watch has lost
     /// contact, so that its last result may be out of date, and with `true` when it has regained
-    /// it. Contact is lost after 2 s without a leader, or when an answer is overdue.
+    /// it. Contact is lost after 2 s without a leader, or when a reply is overdue.
     pub fn on_contact(mut self, listener: impl FnMut(bool) + Send + Sync + 'static) -> Self {
         self.contact.listener = Some(Box::new(listener));
         self

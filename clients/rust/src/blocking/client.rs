@@ -38,7 +38,7 @@ impl ClientBuilder {
 }
 
 impl Client {
-    /// Starts a runtime, and builds the asynchronous client in it.
+    /// Starts a runtime with one worker thread, and calls `build` inside it.
     pub(crate) fn start(
         build: impl FnOnce() -> Result<crate::Client, Error>,
     ) -> Result<Self, Error> {

@@ -1,4 +1,5 @@
-//! The runtime on which blocking calls wait.
+//! The runtime of a blocking client. Its one worker thread runs the client's tasks, and each
+//! blocking call waits for the asynchronous one with `block_on`.
 
 use std::fmt;
 use std::pin::pin;
@@ -14,6 +15,7 @@ use crate::connection::dispatcher::Dispatcher;
 /// The runtime that the client's clones and its tickets share. Each of them declares it as its last
 /// field, so that a ticket's release has begun when this is dropped.
 pub(crate) struct SharedRuntime {
+    /// `None` only during the drop.
     runtime: Option<Runtime>,
     dispatcher: Arc<Dispatcher>,
 }
@@ -26,6 +28,7 @@ impl SharedRuntime {
         }
     }
 
+    /// Blocks until `future` ends. Fails if the caller is asynchronous code, which must not block.
     pub(crate) fn run<T>(
         &self,
         future: impl Future<Output = Result<T, Error>>,
@@ -42,6 +45,7 @@ impl SharedRuntime {
         runtime.block_on(future)
     }
 
+    /// Calls [`Self::run`] for a future whose output is not a `Result` with the crate's [`Error`].
     pub(super) fn wait<T>(&self, future: impl Future<Output = T>) -> Result<T, Error> {
         self.run(async { Ok(future.await) })
     }
@@ -67,8 +71,9 @@ impl Drop for SharedRuntime {
         if self.dispatcher.limits.is_idle() {
             return runtime.shutdown_background();
         }
-        // A task and a channel, because `block_on` panics inside a runtime, and in the destructor
-        // of a thread-local.
+        // Releases are still in flight, so let the client finish closing first. This uses a task
+        // and a channel, because `block_on` panics inside a runtime, and in the destructor of a
+        // thread-local.
         let (dispatcher, (ended, end)) = (Arc::clone(&self.dispatcher), mpsc::channel());
         runtime.handle().clone().spawn(async move {
             dispatcher.until_close_completes().await;

@@ -70,7 +70,8 @@ impl Deref for Ticket {
     }
 }
 
-/// Awaits a renewal. A thread cannot be cancelled, so it must not wait for one that never comes.
+/// Awaits a renewal, and fails if the lock is lost first. A thread cannot be cancelled, so it must
+/// not wait for a renewal that never comes.
 pub(super) async fn unless_lost(
     renewed: impl Future<Output = ()>,
     lost: impl Future<Output = Loss>,

@@ -1,12 +1,15 @@
-//! One call for one key: its attempts under one claim, until a grant or the end of its wait.
+//! One acquire of one key, from its first attempt to a grant or the end of its wait. An *attempt*
+//! is one request to the server. All attempts of a call share a *claim*, by which the server lets a
+//! later one replace an earlier one.
 //!
 //! With [`retry`](crate::Acquire::retry), another attempt follows when the connection is lost or
-//! another node leads, after a pause when the server is busy, and shortly before the longest wait
-//! that a frame can carry expires. Any call sends another one when the server has dropped it as
-//! silent. [`retry`](super::retry) has the table.
+//! another node leads, and after a pause when the server is busy. One request can wait for at most
+//! 255 s, so a call that waits for 600 s also sends new attempts after 250 s and 500 s. Any call
+//! sends another attempt when the server has dropped the last one because the client was silent.
+//! [`retry`](super::retry) has the table.
 //!
-//! Fault answered: two grants in use for one call. The future of an attempt is dropped before the
-//! next one is submitted, so a grant for an older attempt cannot reach the caller.
+//! Handles: two grants in use for one call. The future of an attempt is dropped before the next one
+//! is submitted, so a grant for an older attempt cannot reach the caller.
 
 use std::fmt;
 use std::pin::pin;
@@ -26,7 +29,7 @@ use super::state::check_grant;
 use crate::clock::timeout_at;
 use crate::{AcquireError, BusyCause, Error};
 
-/// The longest wait in a frame.
+/// The maximum wait of one request.
 pub(crate) const FRAME_WAIT_MAX: Duration = Duration::from_secs(u8::MAX as u64);
 
 /// The time after which a longer wait sends its next attempt, which keeps its place in the queue.
@@ -60,20 +63,24 @@ impl fmt::Debug for OnRetry {
     }
 }
 
-/// The arguments of a request, checked.
+/// The arguments of an acquire, after they have been checked.
 #[derive(Clone)]
 pub(crate) struct CheckedAcquire {
     pub(crate) terms: ClaimTerms,
     pub(crate) lease: Lease,
+    /// The work budget. A grant with less than this left of its lease is given back.
     pub(crate) budget: Duration,
+    /// True for a wait of 0: the server grants or refuses at once.
     pub(crate) immediate: bool,
+    /// True if the call ends with the server's wait, which can be a second after `deadline`.
     pub(crate) await_answer: bool,
+    /// The end of the whole call's wait.
     pub(crate) deadline: Instant,
     pub(crate) on_retry: OnRetry,
 }
 
 impl CheckedAcquire {
-    /// Asks for `key` and returns a grant that is released when it is dropped.
+    /// Acquires `key` and returns a grant that is released when it is dropped.
     pub(crate) async fn grant(
         &self,
         carrier: &Arc<impl Carrier>,
@@ -90,10 +97,12 @@ impl CheckedAcquire {
             permit: Some(permit),
         };
         let mut grant = attempts.until_answered().await?;
-        // If one of these fails, the grant is released or withdrawn.
+        // If a check below fails, dropping `attempts` withdraws the claim. A grant without a claim
+        // releases itself when it is dropped.
         let remaining = grant.validity.remaining();
         let latest = self.grant_deadline(self.deadline);
         check_grant(Instant::now(), latest, remaining, self.budget)?;
+        // Closing may have withdrawn the claim since the grant arrived.
         if !attempts.claim.end_with_ticket() {
             return Err(Error::Indeterminate.into());
         }
@@ -102,7 +111,9 @@ impl CheckedAcquire {
         Ok(grant)
     }
 
-    /// Returns the latest time at which the caller takes a grant for a wait until `deadline`.
+    /// Returns the latest time at which the caller accepts a grant for an attempt that waits until
+    /// `deadline`. That is later than `deadline` if the caller has asked to await the server's
+    /// reply, or if the call's own wait lasts longer anyway.
     fn grant_deadline(&self, deadline: Instant) -> Instant {
         if self.await_answer || deadline < self.deadline {
             deadline + ROUNDING_MAX
@@ -112,12 +123,14 @@ impl CheckedAcquire {
     }
 }
 
-/// A call in progress. Its drop withdraws the claim, unless that was kept.
+/// A call in progress. Unless it ends with a ticket, dropping it withdraws any open attempt.
 struct Attempts<'a, C> {
     request: &'a CheckedAcquire,
     carrier: &'a C,
     claim: Arc<CallClaim>,
+    /// The number of the current attempt, from 1.
     number: u32,
+    /// The pause after the next refusal by a busy server, before jitter.
     busy_pause: Duration,
     /// The call's place under the limit. A call that retries keeps it between its attempts, so
     /// that a client which is being closed waits for its withdrawal.
@@ -125,6 +138,7 @@ struct Attempts<'a, C> {
 }
 
 impl<C: Carrier> Attempts<'_, C> {
+    /// Makes attempts until one is granted, or the call fails.
     async fn until_answered(&mut self) -> Result<Grant, AcquireError> {
         let mut state = match self.request.terms.retries {
             true => RetryState::Retrying,
@@ -135,6 +149,7 @@ impl<C: Carrier> Attempts<'_, C> {
             let (end, failure) = match self.attempt_until_repeat(deadline).await {
                 Some(Ok(grant)) => return Ok(grant),
                 Some(Err(error)) => self.classify(error, deadline),
+                // The attempt is still queued on the server, and the next one takes its place.
                 None => (AttemptEnd::FrameExpired, Error::Indeterminate.into()),
             };
             let step;
@@ -152,10 +167,11 @@ impl<C: Carrier> Attempts<'_, C> {
         }
     }
 
-    /// Returns how the attempt that had until `deadline` ended, and its error with the causes.
+    /// Returns how a failed attempt ended, for the retry table, and its error with the causes.
+    /// `deadline` is the attempt's own, which may be earlier than the call's.
     fn classify(&self, error: Error, deadline: Instant) -> (AttemptEnd, AcquireError) {
         let (refusal, is_claimed) = (self.claim.take_refusal(), self.claim.was_sent(self.number));
-        // A refused token that the dispatcher waited out to the deadline may pass, too.
+        // If the attempt waited for new credentials until its deadline, they may still arrive.
         let is_transient = error.is_temporary()
             || matches!(error, Error::Auth | Error::Protocol) && Instant::now() >= deadline;
         let has_busy_cause = refusal.and_then(BusyCause::of).is_some();
@@ -166,9 +182,11 @@ impl<C: Carrier> Attempts<'_, C> {
             Error::Busy => AttemptEnd::Failed,
             _ if error.is_unanswered() && is_claimed => AttemptEnd::Lost,
             _ if error.is_unanswered() => AttemptEnd::LostUnclaimed,
+            // Only this attempt's part of a longer wait has expired.
             _ if is_transient && deadline < self.request.deadline => AttemptEnd::FrameExpired,
             _ => AttemptEnd::Failed,
         };
+        // If the leader replied, nothing kept the call from reaching it.
         let is_from_leader = matches!(error, Error::Timeout | Error::Busy | Error::Forbidden);
         let mut failure = AcquireError::new(error, refusal);
         if !is_from_leader {
@@ -177,12 +195,15 @@ impl<C: Carrier> Attempts<'_, C> {
         (end, failure)
     }
 
-    /// Returns the error of the whole call, given that of its last attempt.
+    /// Returns the error of the whole call, given that of its last attempt. It becomes
+    /// `Indeterminate` if an earlier attempt may hold the key.
     fn final_error(&self, state: RetryState, mut failure: AcquireError) -> AcquireError {
-        // If an earlier attempt held the key, the last one would have replaced it and not waited.
+        // A timeout proves that no earlier attempt holds the key: the last attempt would have
+        // replaced that grant instead of waiting.
         let is_definitive = matches!(failure.error, Error::Timeout)
             || failure.refusal == Some(Cause::Forbidden)
             || !self.claim.has_open_attempt();
+        // A temporary error would have been retried, so the real cause is the close.
         let is_closed = self.carrier.is_closing() && failure.error.is_temporary();
         failure.error = match state {
             RetryState::Once => return failure,
@@ -200,8 +221,8 @@ impl<C: Carrier> Attempts<'_, C> {
         Instant::now() < self.request.deadline && !self.carrier.is_closing()
     }
 
-    /// Waits for half to all of the pause, and doubles it. If that leaves too little time for an
-    /// answer to another attempt, waits until the deadline.
+    /// Waits for a random 50 % to 100 % of the busy pause, and doubles that pause. If too little
+    /// time would be left for the reply to another attempt, waits until the deadline.
     async fn pause(&mut self) {
         let share = f64::from(self.carrier.random()) / f64::from(u32::MAX);
         let mut until = Instant::now() + self.busy_pause.mul_f64(0.5 + 0.5 * share);
@@ -212,8 +233,10 @@ impl<C: Carrier> Attempts<'_, C> {
         self.carrier.pause_until(until).await;
     }
 
-    /// Makes one attempt. Returns `None` if it is still queued when the next one is due.
+    /// Makes one attempt. Returns `None` if it is still queued after [`REPEAT_AFTER`], when the
+    /// next attempt is due.
     async fn attempt_until_repeat(&mut self, deadline: Instant) -> Option<Result<Grant, Error>> {
+        // An attempt that covers the rest of the wait needs no successor.
         if deadline == self.request.deadline {
             return Some(self.attempt(deadline).await);
         }
@@ -227,7 +250,7 @@ impl<C: Carrier> Attempts<'_, C> {
         }
     }
 
-    /// Makes one request and awaits its answer.
+    /// Submits one request, and awaits its result.
     async fn attempt(&mut self, deadline: Instant) -> Result<Grant, Error> {
         let (request, carrier) = (self.request, self.carrier);
         let permit = match request.terms.retries {
@@ -236,13 +259,15 @@ impl<C: Carrier> Attempts<'_, C> {
         };
         let permit = match permit {
             Some(permit) => permit,
-            // The attempt that the server dropped has given its place back.
+            // A call without retries passed its place to the previous attempt, which the server has
+            // dropped.
             None => Arc::new(carrier.limits().admit_acquire(deadline).await?),
         };
         let owner = carrier.next_owner().ok_or(Error::Closed)?;
         let latest = request.grant_deadline(deadline);
-        // Declared first, so it is dropped after the receiver: a call that is handed on meanwhile
-        // is then seen to be cancelled.
+        // Declared first, so that it is dropped after the receiver. If the request is moving
+        // between sessions just then, the cancellation misses it, but the dispatcher sees that the
+        // receiver is gone.
         let mut cancel = CancelOnDrop {
             carrier,
             owner,
@@ -273,7 +298,7 @@ impl<C> Drop for Attempts<'_, C> {
     }
 }
 
-/// Cancels the request if the caller's future is dropped before the answer.
+/// Cancels the request if the caller's future is dropped before the result arrives.
 struct CancelOnDrop<'a, C: Carrier> {
     carrier: &'a C,
     owner: Owner,

@@ -1,11 +1,12 @@
-//! The releases and withdrawals of calls with `retry` that got no answer in their 5 s.
+//! The releases and withdrawals of calls with `retry` that got no reply in their first 5 s.
 //!
 //! Handles: a key that stays locked for the rest of its lease, because its holder finished during
-//! an outage. The request is repeated until a leader answers. It names the call's claim, so however
+//! an outage. The request is repeated until a leader replies. It names the call's claim, so however
 //! late it arrives, it cannot end another call's grant.
 //!
-//! Sticky locks and runs stay out: a late release could overtake a finish, and cost the record.
-//! Closing does not wait for the backlog, and its requests take no place of another call.
+//! Sticky locks and runs do not use the backlog: a late release could overtake a run's finish, and
+//! the run would then have no record. Closing does not wait for the backlog, and its requests do
+//! not count against the limits of other calls.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,18 +23,20 @@ const BACKLOG_TIMEOUT: Duration = Duration::from_secs(600);
 /// The maximum number of waiting requests: as many as the locks that a cluster can hold.
 const BACKLOG_MAX: usize = 65_536;
 
-/// The maximum number in flight. Renewals share the server's 512 places with them.
+/// The maximum number in flight. The server processes 512 releases, renewals and withdrawals at a
+/// time, and the backlog must leave room for the renewals.
 const IN_FLIGHT_MAX: usize = 64;
 
-/// The claim in a release or withdrawal, and where that continues if it gets no answer.
+/// The claim that a release or withdrawal names, and the backlog in which that request continues if
+/// it gets no reply.
 pub(crate) struct EndingClaim {
     pub(crate) secret: Claim,
     pub(crate) backlog: Option<Arc<Backlog>>,
 }
 
 impl EndingClaim {
-    /// Moves a request that has failed to the backlog. Without one, or without room in it, the
-    /// lease ends the grant.
+    /// Moves a failed release to the backlog, or a failed withdrawal if `token` is `None`. If the
+    /// call has no backlog, or the backlog is full, the grant ends with its lease.
     pub(crate) fn move_to_backlog(&self, key: &Key, token: Option<Token>) {
         let Some(backlog) = &self.backlog else { return };
         let mut waiting = backlog.waiting();
@@ -49,7 +52,7 @@ impl EndingClaim {
     }
 }
 
-/// A release, or without a token a withdrawal.
+/// A request in the backlog: a release, or a withdrawal if it has no token.
 #[derive(Debug)]
 pub(crate) struct Unanswered {
     pub(crate) key: Key,
@@ -60,8 +63,11 @@ pub(crate) struct Unanswered {
 
 #[derive(Debug)]
 pub(crate) struct Backlog {
+    /// The requests that are not in flight yet, oldest first.
     waiting: Mutex<VecDeque<Unanswered>>,
+    /// Wakes [`Self::drain`].
     added: Notify,
+    /// Has [`IN_FLIGHT_MAX`] permits, and each request in flight holds one.
     places: Arc<Semaphore>,
 }
 
@@ -74,7 +80,8 @@ impl Backlog {
         })
     }
 
-    /// Passes each request to `send`, oldest first, with its place among those in flight.
+    /// Passes each request to `send`, oldest first, with a permit that it must hold while it is in
+    /// flight. A request whose deadline has passed is dropped.
     pub(crate) async fn drain(&self, send: impl Fn(Unanswered, OwnedSemaphorePermit)) -> ! {
         loop {
             let Some(request) = self.waiting().pop_front() else {

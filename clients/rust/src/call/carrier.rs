@@ -1,4 +1,5 @@
-//! The services that a call needs from the connections. The dispatcher provides them.
+//! The services that a call needs from the connections. The dispatcher provides them, and this
+//! trait keeps `call` from depending on `connection`.
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot::error::RecvError;
@@ -16,15 +17,18 @@ pub(crate) trait Carrier: BackgroundWithdrawal + 'static {
     /// Returns the runtime of the client's tasks.
     fn runtime(&self) -> &Handle;
 
+    /// Returns a random number for the jitter of a pause.
     fn random(&self) -> u32;
 
-    /// Returns an owner that was not used before; always `None` once all are used up.
+    /// Returns a new owner id, by which a reply is matched to its request. Returns `None` once all
+    /// ids are used up.
     fn next_owner(&self) -> Option<Owner>;
 
-    /// Gives a call to a connection, or queues it.
+    /// Passes a call to the leader's session, or queues it until there is one.
     fn submit(&self, call: Call);
 
-    /// Awaits the answer to a call that ends at `deadline`.
+    /// Awaits the result of a submitted call that ends at `deadline`. If the client's tasks do not
+    /// deliver one, the outcome is [`Error::Indeterminate`].
     async fn receive<T>(
         &self,
         answer: impl Future<Output = Result<Result<T, Error>, RecvError>>,
@@ -37,7 +41,7 @@ pub(crate) trait Carrier: BackgroundWithdrawal + 'static {
     /// Returns at `moment`, or as soon as the client is being closed.
     async fn pause_until(&self, moment: Instant);
 
-    /// Returns whether no acquire is accepted any more.
+    /// Returns true once closing has begun, so that no new acquire is accepted.
     fn is_closing(&self) -> bool;
 
     /// Returns why calls do not reach the leader, if that is known.

@@ -1,12 +1,14 @@
-//! The claim of one call, shared by its caller and by the sessions that carry its attempts.
+//! The claim of one call: a random secret that all its attempts carry. The caller shares it with
+//! the sessions that send those attempts.
 //!
-//! Fault answered: a grant that no caller received, which blocks its key for a whole lease. An
-//! attempt is *open* from the moment it is written until the server refuses it. If the call ends
-//! without a ticket while an attempt is open, the claim is withdrawn in the background.
+//! Handles: a grant that no caller received, which blocks its key for a whole lease. An attempt is
+//! *open* from the moment it is written until it is certain that it was not granted. If the call
+//! ends without a ticket while an attempt is open, the claim is *withdrawn* in the background: the
+//! leader is asked to end whatever the claim holds or waits for.
 //!
-//! A withdrawal ends whatever the claim holds, so it must never meet a ticket. One lock decides
-//! between [`CallClaim::end_with_ticket`] and [`CallClaim::end_without_ticket`], and the first one
-//! wins.
+//! A withdrawal would also end the grant of a ticket, so a call must never have both. One mutex
+//! decides between [`CallClaim::end_with_ticket`] and [`CallClaim::end_without_ticket`], and the
+//! first one wins.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -15,7 +17,7 @@ use wire::{Attributes, CLAIM_BYTES, Cause, Claim, HolderName, Key, Label, Limit,
 use crate::Error;
 use crate::call::backlog::{Backlog, EndingClaim};
 
-/// Withdraws claims. The dispatcher does it; a claim knows it only as this.
+/// Withdraws claims. The dispatcher implements it, so that this module need not depend on that.
 pub(crate) trait BackgroundWithdrawal: Send + Sync {
     fn withdraw_in_background(&self, key: Key, claim: EndingClaim);
 }
@@ -23,19 +25,22 @@ pub(crate) trait BackgroundWithdrawal: Send + Sync {
 /// The settings that all attempts of a call share.
 #[derive(Clone, Debug)]
 pub(crate) struct ClaimTerms {
+    /// The maximum number of holders that the key may have: 1 for an exclusive lock.
     pub(crate) limit: Limit,
     pub(crate) label: Label,
-    /// False if an old server may get the call, without its claim.
+    /// True if the call needs protocol level 4. Otherwise it may be sent to an old server, without
+    /// its claim.
     pub(crate) needs_claim: bool,
     /// The name under which the grant is to become sticky.
     pub(crate) holder: Option<HolderName>,
-    /// True if the caller sends another attempt when one gets no answer.
+    /// True if the caller sends another attempt when one gets no reply.
     pub(crate) retries: bool,
-    /// Where its release or withdrawal continues without an answer.
+    /// The backlog in which the call's release or withdrawal continues if it gets no reply.
     pub(crate) backlog: Option<Arc<Backlog>>,
     pub(crate) is_urgent: bool,
-    /// For a wait without an end: the first attempt that reports this even if it has no other
-    /// attribute.
+    /// `Some` if the call waits without a time limit. From the attempt with this number on,
+    /// requests carry the attribute `forever`, which changes only how the server lists the waiter.
+    /// An earlier attempt carries it only if it has other attributes anyway.
     pub(crate) forever_from: Option<u32>,
 }
 
@@ -46,6 +51,7 @@ impl ClaimTerms {
         if self.is_urgent {
             attributes = attributes.with(name::URGENT, "");
         } else if self.limit != Limit::EXCLUSIVE {
+            // The grant reports its slot only if the request has an attribute.
             attributes = attributes.with(name::DETAILS, "");
         }
         match self.forever_from {
@@ -57,6 +63,7 @@ impl ClaimTerms {
     }
 }
 
+/// A claim, with what is known about the attempts that were made under it.
 pub(crate) struct CallClaim {
     pub(crate) key: Key,
     pub(crate) secret: Claim,
@@ -68,6 +75,7 @@ pub(crate) struct CallClaim {
 #[derive(Default)]
 struct ClaimState {
     phase: ClaimPhase,
+    /// The number of attempts that were written, and may hold the key or wait for it.
     open_attempts: u32,
     /// The newest attempt that was written with the claim in its frame.
     newest_sent: Option<u32>,
@@ -116,7 +124,7 @@ impl CallClaim {
         true
     }
 
-    /// Notes that an open attempt was not granted and never will be.
+    /// Closes an open attempt, once it is certain that it was not granted and never will be.
     pub(crate) fn close_attempt(&self) {
         self.state().open_attempts -= 1;
     }
@@ -130,7 +138,9 @@ impl CallClaim {
         self.state().refusal.take()
     }
 
-    /// Returns whether the caller may follow the attempt that has just failed with another.
+    /// Returns whether the caller may follow the attempt that has just failed with another. Even a
+    /// call without retries does so if the server dropped the attempt because this client was
+    /// silent.
     pub(crate) fn may_continue(&self) -> bool {
         self.terms.retries || self.state().refusal == Some(Cause::Silent)
     }
@@ -154,7 +164,8 @@ impl CallClaim {
         state.phase == ClaimPhase::Kept
     }
 
-    /// Ends the call without a ticket, unless it has already ended.
+    /// Ends the call without a ticket, unless it has already ended. Withdraws the claim if an
+    /// attempt is open.
     pub(crate) fn end_without_ticket(&self) {
         let mut state = self.state();
         if state.phase == ClaimPhase::InProgress {

@@ -1,7 +1,8 @@
-//! The limits on the number of calls that one client has under way.
+//! The limits on the number of calls that one client has in flight, one for each kind of call.
 //!
-//! Each call in a queue or in a session has a permit of one of these limits. So no queue needs a
-//! bound of its own.
+//! A call is first *admitted*: it takes a permit, also called its *place*, and holds that until it
+//! ends. So no queue needs a bound of its own. The permits also show a closing client whether it
+//! still has calls to wait for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,22 +14,21 @@ use tokio::time::Instant;
 use crate::Error;
 use crate::clock::timeout_at;
 
-/// One place under a limit; its drop makes the place free again.
+/// One place under a limit. Dropping it frees the place.
 pub(crate) type Permit = OwnedSemaphorePermit;
 
-/// The number of acquires that may be under way unless it is set, queued ones included.
+/// The default limit on acquires in flight, queued ones included.
 pub(crate) const ACQUIRES_DEFAULT: usize = 1_024;
 
-/// The most that can be set.
+/// The highest limit on acquires that a user can set.
 pub(crate) const ACQUIRES_MAX: usize = 16_384;
 
-/// The number of releases with a caller that may be under way.
+/// The limit on releases whose caller waits for the outcome.
 pub(crate) const RELEASES_MAX: usize = 16_384;
 
-/// The number of releases in the background that may be under way; further grants are left to their
-/// leases. It is as many as the locks that a server or cluster can hold at a time, so there is room
-/// for all that one client drops at once, tickets and calls that were just granted alike. Each
-/// takes about as much memory as the grant did that it ends.
+/// The limit on releases and withdrawals in the background. Further grants expire with their
+/// leases. A cluster can hold this many locks, so there is room even if one client drops all of
+/// them at once. Each release takes about as much memory as the grant that it ends.
 pub(crate) const BACKGROUND_RELEASES_MAX: usize = 65_536;
 
 /// The number of renewals in flight: twice the locks that a cluster can hold, so none has to wait.
@@ -86,16 +86,19 @@ impl CallLimits {
         self.admit(&self.releases, deadline).await
     }
 
-    /// Returns a place for one more renewal. It never waits.
+    /// Returns a place for one more renewal, or for a request about a sticky lock or a run. It
+    /// never waits.
     pub(crate) fn admit_renewal(&self) -> Result<Permit, Error> {
         self.admit_at_once(&self.renewals)
     }
 
-    /// Does the same for a renewal or the finish of a running job.
+    /// Returns a place for a renewal or the finish of a running job. It never waits, and it still
+    /// succeeds while the client is closing.
     pub(crate) fn admit_for_job(&self) -> Result<Permit, Error> {
         self.admit_at_once(&self.for_jobs)
     }
 
+    /// Returns whether `permit` came from [`Self::admit_for_job`].
     pub(crate) fn is_for_job(&self, permit: &Permit) -> bool {
         Arc::ptr_eq(permit.semaphore(), &self.for_jobs)
     }
@@ -115,6 +118,7 @@ impl CallLimits {
         Arc::clone(&self.ticket_watches).acquire_owned().await.ok()
     }
 
+    /// Waits for one of `places`. Fails with [`Error::ClientCapacity`] at the deadline.
     async fn admit(&self, places: &Arc<Semaphore>, deadline: Instant) -> Result<Permit, Error> {
         let permit = Arc::clone(places).acquire_owned();
         match timeout_at(&self.runtime, deadline, permit).await {
@@ -138,8 +142,8 @@ impl CallLimits {
         places.try_acquire_owned().ok()
     }
 
-    /// Admits no acquire, renewal or watch any more, except for running jobs. Those that wait for a
-    /// place end with [`Error::Closed`].
+    /// Stops admitting acquires, renewals and watches, except for running jobs. Calls that are
+    /// waiting for such a place fail with [`Error::Closed`].
     pub(crate) fn close_acquires(&self) {
         self.acquires.close();
         self.renewals.close();
@@ -147,7 +151,7 @@ impl CallLimits {
         self.ticket_watches.close();
     }
 
-    /// Admits no release with a caller any more, nor an acquire.
+    /// Also stops admitting releases with a caller, and the requests of running jobs.
     pub(crate) fn close(&self) {
         self.close_acquires();
         self.for_jobs.close();
@@ -167,7 +171,7 @@ impl CallLimits {
         }
     }
 
-    /// Returns whether any call is in flight.
+    /// Returns whether any acquire, release, renewal or poll of a user's watch is in flight.
     pub(crate) fn has_calls(&self) -> bool {
         !self.is_idle()
             || self.renewals.available_permits() < RENEWALS_MAX
@@ -175,7 +179,7 @@ impl CallLimits {
             || self.watches.available_permits() < WATCHES_MAX
     }
 
-    /// Returns whether no call is in flight that closing waits for.
+    /// Returns true if no acquire, release or withdrawal is in flight. Closing waits for that.
     pub(crate) fn is_idle(&self) -> bool {
         self.acquires.available_permits() == self.acquires_max
             && self.releases.available_permits() == RELEASES_MAX

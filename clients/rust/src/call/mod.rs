@@ -1,10 +1,11 @@
-//! One call from start to end.
+//! One call from start to end. A *call* is one use of the API, such as an acquire or a release.
 //!
-//! A call draws a [`claim`] and makes [`attempts`] under it; the table in [`retry`] decides whether
-//! another one follows. A [`carrier`] takes each attempt as a [`request`] to a connection. There it
-//! is [`pending`] until its reply, and changes as the table in [`state`] prescribes. A call that
-//! ends without a ticket withdraws its claim. With retries, a withdrawal or release that gets no
-//! answer continues in the [`backlog`].
+//! An acquire draws a [`claim`], which is a random secret, and makes [`attempts`] under it. The
+//! table in [`retry`] decides whether another attempt follows. A [`carrier`] takes each attempt as
+//! a [`request`] to a session. There it is [`pending`] until its reply, and changes as the table in
+//! [`state`] prescribes. A call that ends without a ticket withdraws its claim. With retries, a
+//! withdrawal or release that gets no reply continues in the [`backlog`]. [`limits`] bounds the
+//! number of calls.
 
 pub(crate) mod attempts;
 pub(crate) mod backlog;

@@ -1,5 +1,12 @@
-//! The acquires of one connection that have no answer, with their deadlines. Each changes as the
-//! table in [`call::state`](crate::call::state) says.
+//! The acquires of one session that have no reply yet, with their deadlines. Each entry is one
+//! attempt of a call, and is found by its *owner*, the id that the server's reply repeats.
+//!
+//! The table in [`call::state`](crate::call::state) decides what an event does to an attempt. This
+//! file derives the state from an entry's fields, and carries out the actions for timers,
+//! cancellations and the end of the session. The session's `PendingRequests` handles the replies.
+//!
+//! An attempt is *abandoned* when its caller stops waiting. It stays here until its reply arrives,
+//! because that may be a grant which has to be released.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,18 +25,20 @@ use crate::clock::ClockReading;
 use crate::error::DisconnectReason;
 use crate::level1;
 
-/// The longest round trip for which a caller waits after its deadline.
+/// The maximum time after its deadline for which a caller waits for the server's refusal.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
+/// One attempt that has no reply yet.
 pub(crate) struct PendingAcquire {
     pub(crate) claim: Arc<CallClaim>,
-    /// True once its frame was made, with the claim in it.
+    /// True once the attempt has been encoded with its claim. An old server gets it without.
     is_claimed: bool,
     pub(crate) lease: Lease,
     /// The time of its next [`AcquireEvent::Deadline`].
     deadline: Instant,
-    /// The time at which the server's wait is over.
+    /// The time at which the request's wait expires on the server.
     server_wait_end: Instant,
+    /// `None` until the attempt is encoded for the socket.
     pub(crate) sent: Option<SentFrame>,
     /// True once the call's deadline has passed.
     is_late: bool,
@@ -58,31 +67,34 @@ impl PendingAcquire {
         }
     }
 
-    /// Returns for how long after its deadline its caller waits for a refusal.
+    /// Returns how long after its deadline the caller waits for a refusal that may be in transit.
     fn patience(&self, round_trip: Duration) -> Duration {
         match &self.caller {
-            // A round trip that was measured earlier says nothing about a busy machine now.
+            // This caller has asked for the server's reply. A round trip that was measured earlier
+            // is too short if the machine is busy now.
             AcquireCaller::Waiting(call) if call.await_answer => ROUND_TRIP_MAX,
             _ => round_trip.min(ROUND_TRIP_MAX),
         }
     }
 
+    /// Returns whether the attempt was sent at level 1, without its claim.
     fn is_unclaimed(&self) -> bool {
         self.sent.is_some() && !self.is_claimed
     }
 
+    /// Returns whether the caller would follow this attempt with one that replaces its grant.
     fn is_replaceable(&self) -> bool {
         self.is_claimed && self.claim.terms.retries
     }
 
-    /// Notes that the request was not granted and never will be.
+    /// Records that the attempt was not granted and never will be, so it needs no withdrawal.
     pub(crate) fn mark_not_granted(&self) {
         if self.is_claimed {
             self.claim.close_attempt();
         }
     }
 
-    /// Returns a share in its place under the limit.
+    /// Returns the call's permit, which counts it against the limit on acquires.
     pub(crate) fn permit(&self) -> Arc<Permit> {
         match &self.caller {
             AcquireCaller::Waiting(AcquireCall { permit, .. }) | AcquireCaller::Gone { permit } => {
@@ -91,7 +103,7 @@ impl PendingAcquire {
         }
     }
 
-    /// Tells the caller, if it waits.
+    /// Returns `error` to the caller, if that is still waiting.
     pub(crate) fn fail(self, error: Error) {
         if let AcquireCaller::Waiting(call) = self.caller {
             call.fail(error);
@@ -99,6 +111,7 @@ impl PendingAcquire {
     }
 }
 
+/// The attempts of one session.
 pub(crate) struct PendingAcquires {
     entries: BTreeMap<Owner, PendingAcquire>,
     deadlines: BTreeSet<(Instant, Owner)>,
@@ -141,7 +154,8 @@ impl PendingAcquires {
         self.unclaimed > 0
     }
 
-    /// Returns whether this acquire needs level 4, if it is there and unsent.
+    /// Returns whether this attempt needs protocol level 4, or `None` if it is gone or already
+    /// sent.
     pub(crate) fn needs_level_4(&self, owner: Owner) -> Option<bool> {
         let entry = self.entries.get(&owner)?;
         entry.sent.is_none().then(|| entry.claim.terms.needs_claim)
@@ -189,13 +203,14 @@ impl PendingAcquires {
         Some(entry)
     }
 
-    /// Returns the state of the acquire that an answer names, if there is one.
+    /// Returns the state of the attempt that a reply names, if both its owner and its key match.
     pub(crate) fn state(&self, owner: Owner, key: &Key) -> Option<AcquireState> {
         let entry = self.entries.get(&owner)?;
         (entry.claim.key == *key).then(|| entry.state())
     }
 
-    /// Appends the frame of an acquire to `out`, if its caller still waits and has time.
+    /// Appends an attempt's frame to `out`, if its caller still waits and has time. From then on
+    /// the attempt counts as `sent`. `is_claimed` is true if the server supports claims.
     pub(crate) fn encode(
         &mut self,
         owner: Owner,
@@ -204,7 +219,8 @@ impl PendingAcquires {
         sent: SentFrame,
         is_claimed: bool,
     ) {
-        // A call that left for another leader and came back has two places in the queue.
+        // A call that moved to another leader and came back is in the write queue twice, and must
+        // be sent only once.
         let entry = self.entries.get_mut(&owner);
         let Some(entry) = entry.filter(|entry| entry.sent.is_none()) else {
             return;
@@ -221,6 +237,7 @@ impl PendingAcquires {
             let _ = self.apply_event(owner, event, now);
             return;
         }
+        // If the call has ended meanwhile, nothing would withdraw this attempt, so do not send it.
         if is_claimed && !entry.claim.open_attempt(call.attempt) {
             let _ = self.apply_event(owner, AcquireEvent::Closing, now);
             return;
@@ -245,6 +262,7 @@ impl PendingAcquires {
             request.attributes = entry.claim.terms.attributes(call.attempt);
         }
         let server_wait_end = now + Duration::from_secs(wait.0.into());
+        // The frame's wait is rounded up to seconds, so it can end after the call's deadline.
         let deadline = call
             .await_answer
             .then(|| server_wait_end.max(call.deadline));
@@ -258,15 +276,16 @@ impl PendingAcquires {
         }
     }
 
-    /// Ends or changes the acquires whose deadline has passed. `has_others` is true if other
-    /// kinds of request are in flight on the same connection.
+    /// Applies the deadlines that have passed, and returns an error if the session must be closed.
+    /// `has_others` is true if other kinds of request are in flight on the same connection.
     pub(crate) fn tick(&mut self, now: Instant, has_others: bool) -> Result<(), DisconnectReason> {
         while let Some((deadline, owner)) = self.deadlines.first().copied() {
             if deadline > now {
                 break;
             }
-            // The end of the session would cost other acquires their places in the queues, and
-            // releases their answers. So it waits for them, or until the server owes an answer.
+            // Closing the session would cost other acquires their places in the queues, and
+            // releases their replies. So postpone it until they have ended, or until the abandoned
+            // attempt's own reply is overdue.
             if (self.has_callers() || has_others) && self.is_abandoned_early(owner, now) {
                 self.set_deadline(owner, now + LATE_ANSWER_TIMEOUT);
             } else {
@@ -276,7 +295,7 @@ impl PendingAcquires {
         Ok(())
     }
 
-    /// Returns true for an acquire whose caller is gone and whose answer is not overdue.
+    /// Returns true for an abandoned attempt whose reply is not overdue yet.
     fn is_abandoned_early(&self, owner: Owner, now: Instant) -> bool {
         self.entries.get(&owner).is_some_and(|entry| {
             entry.state() == AcquireState::Abandoned
@@ -284,17 +303,18 @@ impl PendingAcquires {
         })
     }
 
-    /// Cancels an acquire whose caller is gone.
+    /// Handles a caller that has dropped its future. An unsent attempt is removed, and a sent one
+    /// is abandoned.
     pub(crate) fn cancel(&mut self, owner: Owner, now: Instant) {
         // This event does not end the session.
         let _ = self.apply_event(owner, AcquireEvent::CallerDropped, now);
     }
 
-    /// Ends the waiting of all callers, as the client is being closed.
+    /// Ends every caller's wait, because the client is closing, and withdraws the open attempts.
     pub(crate) fn close(&mut self, now: Instant) {
         let owners: Vec<_> = self.entries.keys().copied().collect();
         for owner in owners {
-            // Nor does this one.
+            // This event does not end the session.
             let _ = self.apply_event(owner, AcquireEvent::Closing, now);
         }
         // No caller will retry, so the withdrawals can follow on this connection.
@@ -303,7 +323,8 @@ impl PendingAcquires {
             .for_each(|entry| entry.claim.end_without_ticket());
     }
 
-    /// Handles the news that another node leads. Returns the calls that go there.
+    /// Handles a change of leader. Returns the unsent calls, which move to the new leader. A sent
+    /// attempt is abandoned if its caller can replace it, and otherwise keeps waiting here.
     pub(crate) fn leader_changed(&mut self, now: Instant) -> Vec<AcquireCall> {
         let states = self
             .entries
@@ -323,7 +344,8 @@ impl PendingAcquires {
         rerouted
     }
 
-    /// Changes an acquire after an event that is neither an answer nor the session's end.
+    /// Carries out the table's action for an event other than a reply or the end of the session.
+    /// Returns an error if the session must be closed.
     fn apply_event(
         &mut self,
         owner: Owner,
@@ -366,7 +388,8 @@ impl PendingAcquires {
         }
     }
 
-    /// Answers the caller, if it still waits, and keeps the request for a late answer.
+    /// Returns `Indeterminate` to the caller, if that is still waiting, and keeps the attempt for a
+    /// late reply.
     fn abandon(&mut self, owner: Owner, now: Instant) {
         let Some(mut entry) = self.remove(owner) else {
             return;
@@ -382,11 +405,11 @@ impl PendingAcquires {
         self.entries.insert(owner, entry);
     }
 
-    /// Ends all acquires with the session. Answers those whose outcome is settled by that and
-    /// returns those that may go to another connection.
+    /// Ends all attempts, because the session has ended. Returns the calls that can safely move to
+    /// another connection, and fails the others.
     ///
-    /// `answered` is the time at which the newest answered release was sent. `bytes_taken` is the
-    /// number of bytes that the socket took in all.
+    /// `answered` is the time at which the newest release that got a reply was sent. `bytes_taken`
+    /// is the total number of bytes that the socket accepted.
     pub(crate) fn end(
         self,
         reason: &DisconnectReason,
@@ -407,12 +430,14 @@ impl PendingAcquires {
         };
         let mut rerouted = Vec::new();
         for mut entry in self.entries.into_values() {
+            // A frame that was encoded, but that the socket never accepted, is unsent after all.
             entry.sent = entry.sent.filter(|sent| sent.is_possible(bytes_taken));
+            // Only a sent attempt on a lost connection may have been granted.
             if entry.sent.is_none() || event != AcquireEvent::SessionLost {
                 entry.mark_not_granted();
             }
             if let (AcquireCaller::Waiting(call), Some(sent)) = (&mut entry.caller, entry.sent) {
-                // The lock table answered a request that was sent later, so a leader had this one.
+                // If the lock table replied to a later request, a leader had queued this one.
                 call.was_queued |= answered > Some(sent.at);
             }
             match (react(entry.state(), event), entry.caller) {

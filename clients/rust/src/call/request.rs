@@ -1,8 +1,9 @@
-//! The calls on their way from the caller to a connection, perhaps on to another one, and back.
+//! The values that carry a call from its caller to a session, and its result back: an acquire, a
+//! release, or a [`Repeatable`] such as a renewal. A successful acquire returns a [`Grant`].
 //!
-//! A call is a value and always has exactly one owner: the dispatcher's queue, or the pending
-//! requests of one session. The owner answers it or hands it on. So "no byte of it was sent" is
-//! known and not guessed.
+//! A call is always in exactly one place: the dispatcher's queue, or the pending requests of one
+//! session. That place either completes the call or passes it on. So the client knows for certain
+//! when no byte of a call was sent.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,35 +24,37 @@ use crate::clock::{ClockReading, LeaseValidity};
 /// The time for which a release is tried, reconnects included.
 pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time for which the answer to a request without a caller is awaited before the connection is
-/// closed.
+/// The time for which a session waits for the reply to an abandoned request, before it closes the
+/// connection.
 pub(crate) const LATE_ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// A call that some connection is to carry.
+/// A call that is ready to be passed to a session.
 pub(crate) enum Call {
     Acquire(AcquireCall),
     Release(ReleaseCall),
     Repeatable(RepeatableCall),
 }
 
-/// An acquire without an answer.
+/// One attempt of an acquire.
 pub(crate) struct AcquireCall {
+    /// The id by which the server's reply is matched to this attempt.
     pub(crate) owner: Owner,
     /// The key and the claim.
     pub(crate) claim: Arc<CallClaim>,
+    /// The attempt's number within its call, from 1.
     pub(crate) attempt: u32,
     pub(crate) lease: Lease,
     /// True for one immediate try: the wait in the frame is 0.
     pub(crate) immediate: bool,
-    /// The latest end of the call.
+    /// The end of this attempt's wait.
     pub(crate) deadline: Instant,
     /// True if the call, once it is sent, ends when the server's wait does. The server counts whole
     /// seconds, so that can be later than the deadline.
     pub(crate) await_answer: bool,
-    /// True if a server that led had the request in its queue before it refused the session.
+    /// True if the request had waited in a leader's queue when that node refused the session.
     pub(crate) was_queued: bool,
     pub(crate) reply: oneshot::Sender<Result<Grant, Error>>,
-    /// Shared by the attempts of a call.
+    /// The call's place under the limit on acquires, which its attempts share.
     pub(crate) permit: Arc<Permit>,
 }
 
@@ -74,19 +77,20 @@ impl AcquireCall {
         self.reply.is_closed()
     }
 
-    /// Answers the caller. Its place under the limit stays taken until the permit is dropped.
+    /// Passes the result to the caller. Returns the permit, so that an abandoned attempt can keep
+    /// its place under the limit.
     pub(crate) fn answer(self, answer: Result<Grant, Error>) -> Arc<Permit> {
         if answer.is_err() && !self.claim.may_continue() {
-            // Not left to the caller, which may run only after the client has been closed.
+            // Withdraw now: the caller's task may not run again until the client has closed.
             self.claim.end_without_ticket();
         }
-        // If the caller is gone, the answer is dropped here, and a grant in it is released.
+        // If the caller is gone, the result is dropped here, and a grant in it is given back.
         let _ = self.reply.send(answer);
         self.permit
     }
 
-    /// Ends the call with this error. If no server that leads took it in the end, but one had it in
-    /// its queue before, others held the lock: that is a timeout.
+    /// Fails the attempt with `error`. If it finds no leader in the end, but had waited in an
+    /// earlier leader's queue, then others held the lock, and the error becomes a timeout.
     pub(crate) fn fail(self, error: Error) {
         let error = match error {
             Error::NoLeader | Error::NotConnected | Error::UnknownReason { sent: false, .. }
@@ -100,7 +104,7 @@ impl AcquireCall {
     }
 }
 
-/// The time and the place at which a connection wrote the frame of a call.
+/// The time at which a session encoded a request, and its position in the connection's bytes.
 #[derive(Clone, Copy)]
 pub(crate) struct SentFrame {
     pub(crate) at: ClockReading,
@@ -109,7 +113,8 @@ pub(crate) struct SentFrame {
 }
 
 impl SentFrame {
-    /// Returns whether a byte of it may have been sent, if the socket took `bytes_taken` in all.
+    /// Returns whether a byte of the frame may have been sent, given that the socket accepted
+    /// `bytes_taken` bytes in total.
     pub(crate) fn is_possible(self, bytes_taken: u64) -> bool {
         self.offset < bytes_taken
     }
@@ -129,11 +134,11 @@ pub enum ReleaseOutcome {
     Over,
 }
 
-/// The channel for the answer to a release.
+/// The channel for the result of a release.
 type ReleaseReply = oneshot::Sender<Result<ReleaseOutcome, Error>>;
 
 /// The caller of a release. After a change of leader the release may be sent to the new leader,
-/// too; both tries share the caller, and the first answer is the one that counts.
+/// too. Both tries share the caller, which gets the first result.
 #[derive(Clone)]
 pub(crate) struct ReleaseCaller(Arc<Mutex<Option<ReleaseReply>>>);
 
@@ -142,8 +147,8 @@ impl ReleaseCaller {
         Self(Arc::new(Mutex::new(Some(reply))))
     }
 
-    /// Answers the caller unless another try did. `was_sent` tells whether a try before this one
-    /// may have ended the grant.
+    /// Passes the result to the caller, unless another try already did. `was_sent` is true if an
+    /// earlier try may have ended the grant, in which case "not current" proves nothing.
     pub(crate) fn answer(&self, answer: Result<ReleaseOutcome, Error>, was_sent: bool) {
         let answer = match answer {
             Ok(ReleaseOutcome::NotCurrent) if was_sent => Ok(ReleaseOutcome::Over),
@@ -151,22 +156,22 @@ impl ReleaseCaller {
         };
         let reply = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(reply) = reply {
-            // A caller that is gone needs no answer.
+            // A caller that is gone needs no result.
             let _ = reply.send(answer);
         }
     }
 }
 
-/// A release without an answer.
+/// A release that has no result yet.
 pub(crate) struct ReleaseCall {
     pub(crate) key: Key,
     pub(crate) token: Token,
-    /// With it, the release cannot end another holder's grant that has the same token, as happens
-    /// after a single server has restarted.
+    /// With a claim, the release cannot end another holder's grant that has the same token, as
+    /// happens after a single server has restarted.
     pub(crate) claim: Option<EndingClaim>,
-    /// For a release with a claim. Drawn anew whenever the call is submitted.
+    /// The id that matches the reply to a release with a claim. Each submission gets a new one.
     pub(crate) owner: Owner,
-    /// The time at which it is given up; the backlog or the lease ends the grant then.
+    /// The time at which the call fails. The backlog or the lease then ends the grant.
     pub(crate) deadline: Instant,
     /// True if a byte of it may have been sent, on any connection.
     pub(crate) sent: bool,
@@ -176,6 +181,8 @@ pub(crate) struct ReleaseCall {
 }
 
 impl ReleaseCall {
+    /// Passes the result to the caller, if there is one. A failed release moves to the backlog, if
+    /// its call has one.
     pub(crate) fn answer(self, answer: Result<ReleaseOutcome, Error>) {
         if let (Err(_), Some(claim)) = (&answer, &self.claim) {
             claim.move_to_backlog(&self.key, Some(self.token));
@@ -185,7 +192,7 @@ impl ReleaseCall {
         }
     }
 
-    /// Ends the call without an answer from a server.
+    /// Fails a call that got no reply. The outcome is indeterminate if it may have taken effect.
     pub(crate) fn give_up(self) {
         let error = if self.sent {
             Error::Indeterminate
@@ -196,31 +203,29 @@ impl ReleaseCall {
     }
 }
 
-/// A request that is safe to repeat, with the channel for its answer.
+/// A request that is safe to repeat on any connection, with the channel for its result. The other
+/// libraries call it a *query*.
 pub(crate) enum Repeatable {
     Renew {
         token: Token,
         claim: Claim,
         lease: Lease,
-        /// The time without any answered renewal after which its connection is replaced.
+        /// The connection is replaced if no renewal on it succeeds for this long.
         patience: Duration,
         reply: oneshot::Sender<Result<LeaseValidity, Error>>,
     },
-    Withdraw {
-        claim: EndingClaim,
-    },
+    /// Ends whatever a claim holds or waits for. No caller waits for the result.
+    Withdraw { claim: EndingClaim },
     /// A release or withdrawal from the [`Backlog`].
-    Backlogged {
-        token: Option<Token>,
-        claim: Claim,
-    },
+    Backlogged { token: Option<Token>, claim: Claim },
+    /// A long poll, to which the server replies when the key's holders differ from version `after`.
     Watch {
         after: Version,
         /// True for a user's watch, which reports lost contact.
         needs_contact: bool,
         reply: oneshot::Sender<Result<Arc<Holders>, Error>>,
     },
-    /// An `s`, `x` or `u`, whose owner is set when it is written.
+    /// A request about a sticky lock, or a step of a run. Its owner id is set when it is written.
     Sticky {
         request: Request,
         attributes: Attributes,
@@ -232,14 +237,14 @@ pub(crate) enum Repeatable {
 pub(crate) struct StickyAnswer {
     pub(crate) reply: Reply,
     pub(crate) attributes: Attributes,
-    /// The time at which the answered request was written.
+    /// The time at which the request was written.
     pub(crate) since: ClockReading,
     /// True if an earlier try may have taken effect.
     pub(crate) is_repeat: bool,
 }
 
 impl Repeatable {
-    /// Answers the caller, if there is one.
+    /// Returns `error` to the caller, if there is one.
     pub(crate) fn fail(self, error: Error) {
         match self {
             Self::Renew { reply, .. } => drop(reply.send(Err(error))),
@@ -250,14 +255,14 @@ impl Repeatable {
     }
 }
 
-/// A [`Repeatable`] without an answer.
+/// A [`Repeatable`] that has no result yet.
 pub(crate) struct RepeatableCall {
-    /// Drawn anew whenever the call is submitted: a session that had it before may still be owed
-    /// an answer under the old one.
+    /// The id that matches the reply. Each submission gets a new one, because a session that had
+    /// the call before may still receive a reply under the old id.
     pub(crate) owner: Owner,
     pub(crate) key: Key,
     pub(crate) request: Repeatable,
-    /// The time at which it is given up.
+    /// The time at which the call fails.
     pub(crate) deadline: Instant,
     /// True if a byte of it may have been sent, on any connection.
     pub(crate) sent: bool,
@@ -275,12 +280,13 @@ impl RepeatableCall {
         }
     }
 
-    /// Returns whether it continues while a closed client works only for its running jobs.
+    /// Returns whether the call continues while a closed client works only for its running jobs.
     pub(crate) fn outlasts_close(&self, limits: &CallLimits) -> bool {
         limits.is_for_job(&self.permit) || matches!(self.request, Repeatable::Withdraw { .. })
     }
 
-    /// Returns whether an earlier try may have changed something. A watch or look-up only reads.
+    /// Returns whether an earlier try may have changed something. A watch, a look-up and a request
+    /// to name a schedule's run only read.
     pub(crate) fn may_be_done(&self) -> bool {
         match &self.request {
             Repeatable::Watch { .. } => false,
@@ -295,7 +301,7 @@ impl RepeatableCall {
         }
     }
 
-    /// Ends the call without an answer from a server.
+    /// Fails a call that got no reply. The outcome is indeterminate if it may have taken effect.
     pub(crate) fn give_up(self, error: Error) {
         if let Repeatable::Withdraw { claim } = &self.request {
             claim.move_to_backlog(&self.key, None);
@@ -315,16 +321,17 @@ pub(crate) fn whole_seconds(duration: Duration) -> Option<u64> {
         .checked_add(u64::from(duration.subsec_nanos() > 0))
 }
 
-/// Releases grants that no caller has any more. The dispatcher does it; calls, which the dispatcher
-/// is made of, know it only as this.
+/// Releases grants that no caller has any more. The dispatcher implements it, so that this module
+/// need not depend on that.
 pub(crate) trait BackgroundRelease: Send + Sync {
     fn release_in_background(&self, key: Key, token: Token, claim: Option<EndingClaim>);
 }
 
-/// A grant that cannot get lost: unless it is disarmed, its drop releases it in the background. So
-/// it is released wherever it is dropped between the server's `A` and the end of the work.
+/// A lock as the server gave it. While it is *armed*, dropping it releases it in the background. So
+/// it cannot leak, wherever a future is dropped between the server's reply and the end of the work.
 ///
-/// A grant under a claim starts disarmed. Until the caller takes it, a withdrawal ends it.
+/// A grant with a claim starts disarmed, because until the caller takes it, the claim's withdrawal
+/// is responsible for ending it.
 pub(crate) struct Grant {
     releaser: Arc<dyn BackgroundRelease>,
     pub(crate) key: Key,
@@ -332,7 +339,7 @@ pub(crate) struct Grant {
     pub(crate) claim: Option<Claim>,
     pub(crate) validity: LeaseValidity,
     pub(crate) slot: Option<u16>,
-    /// Where its release continues without an answer.
+    /// The backlog in which its release continues if that gets no reply.
     pub(crate) backlog: Option<Arc<Backlog>>,
     armed: bool,
 }
@@ -363,6 +370,7 @@ impl Grant {
         Some(EndingClaim { secret, backlog })
     }
 
+    /// Makes a drop release the grant.
     pub(crate) fn arm(&mut self) {
         self.armed = true;
     }
@@ -373,7 +381,7 @@ impl Grant {
         self.claim.is_some() || !self.validity.remaining().is_zero()
     }
 
-    /// Leaves the release to the caller of this function.
+    /// Keeps a drop from releasing the grant.
     pub(crate) fn disarm(&mut self) {
         self.armed = false;
     }

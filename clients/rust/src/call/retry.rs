@@ -1,10 +1,11 @@
-//! The states of a call between its attempts, as a table: a state and the end of an attempt give
-//! the next state and the next step.
+//! The retry policy of an acquire, as a table. The call's state and the way in which its last
+//! attempt ended give the next state and the next step.
 //!
-//! Handles: a caller that is told "not acquired" although an attempt that got no reply may hold
-//! the key. A later attempt replaces an earlier one under the same claim, so its reply also settles
-//! the earlier one. Nothing settles a lost attempt that was sent without the claim, and the call
-//! stays [`RetryState::InDoubt`] to its end.
+//! Handles: a caller that gets "not acquired" although an attempt without a reply may hold the key.
+//! All attempts of a call share a secret, its *claim*. The server lets a later attempt replace an
+//! earlier one with the same claim, so the later reply also decides the earlier attempt. An old
+//! server gets no claim. If an attempt is lost there, no reply can decide it, and the call stays
+//! [`RetryState::InDoubt`] to its end.
 
 /// The state of a call between two attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,15 +20,16 @@ pub(crate) enum RetryState {
 /// The way in which an attempt ended without a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AttemptEnd {
-    /// The server dropped it from the queue because this client was silent.
+    /// The server dropped the attempt from the queue because this client was silent.
     Dropped,
-    /// The longest wait of a frame has run out or is about to, and the call's wait is longer.
+    /// One request can wait for at most 255 s. That time has expired or is about to, and the call's
+    /// wait is longer.
     FrameExpired,
     /// The server is busy, and the call can wait.
     Busy,
-    /// It got no reply.
+    /// The attempt was sent with its claim, and got no reply.
     Lost,
-    /// It got no reply, and was sent without its claim.
+    /// The attempt was sent without its claim, and got no reply.
     LostUnclaimed,
     /// Another attempt would not help.
     Failed,
@@ -45,6 +47,7 @@ pub(crate) enum RetryStep {
     Fail,
 }
 
+/// Returns the call's next state and step after an attempt that ended without a grant.
 pub(crate) fn after(state: RetryState, end: AttemptEnd) -> (RetryState, RetryStep) {
     use AttemptEnd::*;
     use RetryState::*;

@@ -1,28 +1,28 @@
-//! The states of one acquire, as a table: its state and an event give what is done next.
+//! The states of one attempt of an acquire, as a table. [`react`] maps a state and an event to an
+//! action, and the session that has the attempt carries the action out.
 //!
-//! Faults answered: a request that is sent twice; a caller that is told "not acquired" of a lock
-//! that was or will be granted to it; a grant that no caller knows of. The table answers them by
-//! its shape:
+//! Handles: a request that is sent twice; a caller that gets "not acquired" for a lock that was or
+//! will be granted to it; a grant that no caller knows of. The table follows these rules:
 //!
-//! - Only two requests may go to another connection: one of which no byte was sent
-//!   ([`AcquireState::Unsent`]), and one that the server refused together with its whole session.
-//! - From [`AcquireState::MaybeSent`] on only an answer is definitive. After a deadline, a dropped
-//!   future or a lost connection the outcome is unknown, and the caller is told so.
-//! - If the connection is slow, the server's answer that the wait is over is still on its way when
-//!   the caller's deadline passes. So the caller waits for one round trip more
-//!   ([`AcquireState::Late`]). In this time it can only learn that it does not have the lock: a
-//!   grant that comes then is released.
-//! - A request whose caller is gone ([`AcquireState::Abandoned`]) still gets an answer. A grant is
-//!   released, a refusal ends the request. If neither comes in time, the session is closed, which
-//!   removes the request from the server's queue. As long as other calls wait on the session, that
-//!   is only done when the request's own wait is over and the server still says nothing.
-//! - A request under a claim whose caller retries ([`AcquireState::Replaceable`]) is cancelled as
-//!   soon as another node leads. The caller then sends a higher attempt, which is another request.
-//!   A grant under a claim is never released by its token, but left to [`crate::call::claim`].
+//! - A request may move to another connection in only two cases: no byte of it was sent
+//!   ([`AcquireState::Unsent`]), or the server refused it together with its whole session.
+//! - Once a byte may have been sent ([`AcquireState::MaybeSent`]), only a reply is definitive.
+//!   After a deadline, a dropped future or a lost connection, the caller gets `Indeterminate`.
+//! - On a slow connection, the server's timeout is still in transit when the caller's deadline
+//!   passes. So the caller waits for one more round trip ([`AcquireState::Late`]). In this time it
+//!   can only learn that it does not have the lock: a grant that arrives then is released.
+//! - A request whose caller is gone ([`AcquireState::Abandoned`]) stays on its connection, and
+//!   still gets a reply. A grant is released, and a refusal ends the request. If neither arrives in
+//!   time, the session is closed, which removes the request from the server's queue. While other
+//!   calls use the session, that happens only after the request's own wait has expired.
+//! - If the request has a claim and its caller retries ([`AcquireState::Replaceable`]), it is
+//!   abandoned as soon as another node leads. The caller then sends its next attempt, which is a
+//!   new request. An unwanted grant with a claim is never released by its token, but left to
+//!   [`crate::call::claim`].
 //!
-//! At any time one task changes a request (its session's, or the one that has the dispatcher's
-//! lock), so no two events meet. The caller takes the last step: [`check_grant`] judges an answer
-//! that came in time and is noticed late, and a grant that is refused there is released.
+//! Only one task at a time changes a request (its session's, or the one that has the dispatcher's
+//! lock), so events cannot race. The caller takes the last step: a grant may arrive in time and be
+//! noticed late, so [`check_grant`] checks it again. A grant that fails that check is released.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 use crate::Error;
 
-/// The state of an acquire without an answer.
+/// The state of an attempt that has no reply yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireState {
     /// No byte of it was sent.
@@ -48,7 +48,7 @@ pub(crate) enum AcquireState {
 /// An event that changes an acquire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireEvent {
-    /// The deadline passed: that of the call, or the later one of a late or cancelled request.
+    /// The deadline passed: that of the call, or the later one of a late or abandoned request.
     Deadline,
     /// The caller dropped its future.
     CallerDropped,
@@ -56,19 +56,20 @@ pub(crate) enum AcquireEvent {
     Closing,
     /// The server granted it.
     Granted,
-    /// The server says that the wait is over, or has dropped it because this client was silent.
+    /// The request's wait has expired on the server, or the server has dropped the request because
+    /// this client was silent.
     TimedOut,
     /// The server is at a limit.
     Busy,
     /// The identity may not make this request.
     Forbidden,
-    /// The server says that a higher attempt or a withdrawal has overtaken it.
+    /// The server replied that a later attempt or a withdrawal has overtaken the request.
     Overtaken,
     /// Another node leads now.
     LeaderChanged,
-    /// The server refused the session with all that is unanswered on it.
+    /// The server refused the session and all its unanswered requests, as a follower does.
     SessionRefused,
-    /// The server refused the auth token, and so all that was sent behind it.
+    /// The server refused the auth token, and so every request that was sent after it.
     AuthRefused,
     /// The connection ended in any other way.
     SessionLost,
@@ -78,7 +79,7 @@ pub(crate) enum AcquireEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AcquireFailure {
     Timeout,
-    /// No server that leads took it in time.
+    /// No leader received the request before its deadline.
     Unserved,
     Busy,
     Forbidden,
@@ -112,28 +113,30 @@ pub(crate) enum AcquireAction {
     Keep,
     /// The caller waits for a refusal for one round trip more.
     AwaitRefusal,
-    /// The caller, if one waits, gets `Indeterminate`. The answer is awaited a little longer.
+    /// The caller, if one waits, gets `Indeterminate`. The request stays on its connection, to
+    /// await its reply.
     Abandon,
     /// The caller gets the grant.
     Deliver,
-    /// The grant is released in the background. An unsent request goes on; otherwise the caller, if
-    /// one waits, gets `Indeterminate`.
+    /// The grant is released in the background. An unsent request is not affected, because the
+    /// grant cannot be its own. Otherwise the caller, if one waits, gets `Indeterminate`.
     ReleaseGrant,
     /// The same request goes to another connection.
     Reroute,
-    /// The answer is too late: the session is closed.
+    /// The reply is overdue, so the session is closed.
     CloseSession,
-    /// The server has answered a request that it did not get: the session is closed.
+    /// The reply is impossible in this state, so the session is closed.
     ProtocolError,
 }
 
-/// Returns what is done with an acquire in this state after this event.
+/// Returns the action for an attempt in this state after this event.
 pub(crate) fn react(state: AcquireState, event: AcquireEvent) -> AcquireAction {
     use AcquireAction::*;
     use AcquireEvent::*;
     use AcquireState::*;
 
     match (state, event) {
+        // Nothing was sent, so every failure is definitive, and another connection is safe.
         (Unsent, Deadline) => Fail(AcquireFailure::Unserved),
         (Unsent, CallerDropped) => Forget,
         (Unsent, Closing) => Fail(AcquireFailure::Closed),
@@ -141,11 +144,15 @@ pub(crate) fn react(state: AcquireState, event: AcquireEvent) -> AcquireAction {
         (Unsent, TimedOut | Busy | Forbidden | Overtaken) => ProtocolError,
         (Unsent, LeaderChanged | SessionRefused | AuthRefused | SessionLost) => Reroute,
 
+        // The former leader may have granted the request. Only a next attempt under the same claim
+        // could replace that grant, so any other request waits for its reply.
         (Replaceable, LeaderChanged) => Abandon,
         (MaybeSent | Late | Abandoned, LeaderChanged) => Keep,
 
         (MaybeSent | Replaceable, Deadline) => AwaitRefusal,
         (MaybeSent | Replaceable, Granted) => Deliver,
+        // A refused session granted nothing. A call that retries may also wait for a new auth
+        // token.
         (MaybeSent | Replaceable, SessionRefused) | (Replaceable, AuthRefused) => Reroute,
 
         (Late, Deadline) => Abandon,
@@ -156,13 +163,13 @@ pub(crate) fn react(state: AcquireState, event: AcquireEvent) -> AcquireAction {
         (MaybeSent | Replaceable | Late, TimedOut) => Fail(AcquireFailure::Timeout),
         (MaybeSent | Replaceable | Late, Busy) => Fail(AcquireFailure::Busy),
         (MaybeSent | Replaceable | Late, Forbidden) => Fail(AcquireFailure::Forbidden),
-        // This client overtakes only requests that it has cancelled.
+        // This client overtakes only requests that it has abandoned.
         (MaybeSent | Replaceable | Late, Overtaken) => ProtocolError,
         (MaybeSent | Late, AuthRefused) => Fail(AcquireFailure::Auth),
         (MaybeSent | Replaceable | Late, SessionLost) => Fail(AcquireFailure::Indeterminate),
 
         (Abandoned, Deadline) => CloseSession,
-        // It is cancelled already; its deadline stays.
+        // Abandoning a request again does not move its deadline.
         (Abandoned, CallerDropped | Closing) => Abandon,
         (Abandoned, Granted) => ReleaseGrant,
         (Abandoned, TimedOut | Busy | Forbidden | Overtaken) => Forget,
@@ -170,8 +177,9 @@ pub(crate) fn react(state: AcquireState, event: AcquireEvent) -> AcquireAction {
     }
 }
 
-/// Checks a grant that the caller notices at `now`, with `remaining` left of its lease. If this
-/// fails, the caller does not get the grant, and it is released in the background.
+/// Checks a grant that the caller notices at `now`: it must not be after the call's `deadline`, and
+/// the `remaining` lease must cover the work `budget`. If the check fails, the caller does not get
+/// the grant, and it is released in the background.
 pub(crate) fn check_grant(
     now: Instant,
     deadline: Instant,

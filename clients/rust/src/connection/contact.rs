@@ -1,13 +1,16 @@
-//! The contact of a watch with the leader.
+//! Tracks whether a user's watch is in *contact* with the leader, so that its last result is
+//! current. The watch's poller updates this, and the user's listener receives each change.
 //!
-//! Handles: a watcher that takes an outage for a key on which nothing happens. Contact is lost when
-//! no leader was connected for [`CONTACT_TIMEOUT`], or when the answer to a poll is overdue. Only
-//! an answer restores it.
+//! Handles: a watcher that mistakes an outage for a key on which nothing happens. Contact is lost
+//! when no leader has been connected for [`CONTACT_TIMEOUT`], or when the reply to a poll is
+//! overdue. Only a reply restores it.
 //!
-//! Handles: a false alarm after a change of leader. Only an answer shows that a node leads under an
-//! alias, and the long poll of a quiet key would bring none. So while no leader is known, a poll is
-//! sent without its version. That ends with a connection's first answer, so a watch cannot spin.
-//! The poller drops an answer that repeats the last state.
+//! Handles: a false alarm after a change of leader. The client may list the new leader under an
+//! *alias*, an address other than the one that the cluster announces. Only a reply then shows that
+//! this node leads, and the long poll of a quiet key would get none for 30 s. So while no leader is
+//! known, a poll is sent without its version, and the leader replies at once. That stops with the
+//! connection's first reply, so a watch cannot spin. The poller drops a reply that repeats the last
+//! state.
 
 use std::future::pending;
 use std::time::Duration;
@@ -20,14 +23,15 @@ use crate::call::request::{Call, Repeatable, RepeatableCall};
 use crate::clock::timeout_at;
 use crate::logging;
 
-/// Longer than an ordinary failover, which is not reported.
+/// The time without a leader after which contact is lost. An ordinary failover is shorter.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct Contact {
     pub(crate) listener: Option<Box<dyn FnMut(bool) + Send + Sync>>,
     is_lost: bool,
-    /// Kept here and not in a future, because a caller may drop its wait again and again.
+    /// The time at which the client was first seen without a leader. It is kept here and not in a
+    /// future, because a caller may drop its wait again and again.
     leaderless_since: Option<Instant>,
 }
 
@@ -36,7 +40,8 @@ impl Contact {
         self.is_lost
     }
 
-    /// Returns when contact has to be reported as lost, and never if it is already.
+    /// Returns once there has been no leader for [`CONTACT_TIMEOUT`]. Never returns if contact is
+    /// already lost.
     pub(super) async fn timed_out(&mut self, dispatcher: &Dispatcher) {
         while !self.is_lost {
             if let Some(since) = self.leaderless_since {
@@ -58,9 +63,10 @@ impl Contact {
         pending().await
     }
 
-    /// Reports a change of the contact.
+    /// Records whether there is contact. If that is a change, logs it and calls the listener.
     pub(super) fn set(&mut self, has_contact: bool, key: &Key) {
         self.leaderless_since = None;
+        // The two flags are opposites, so they differ when nothing has changed.
         if self.is_lost != has_contact {
             return;
         }
@@ -76,7 +82,7 @@ impl Contact {
     }
 }
 
-/// Turns the poll of a user's watch into one that a leader answers at once.
+/// Turns the poll of a user's watch into one to which a leader replies at once.
 pub(super) fn make_poll_immediate(call: &mut Call) {
     let Call::Repeatable(RepeatableCall { request, .. }) = call else {
         return;

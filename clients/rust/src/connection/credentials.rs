@@ -1,8 +1,8 @@
 //! The auth token and the certificate authorities, which can be replaced while the client runs.
 //!
-//! Handles: a rotation that would end every lasting lock. After a refusal the client asks the
-//! credential's source again. A source that has nothing to offer leaves the old value in place,
-//! because a file may be empty or missing for a moment while it is replaced.
+//! Handles: a rotation that would end every long-held lock. After a refusal, the client reloads the
+//! credential from its *source*, a file or a function of the user's. If the source returns nothing,
+//! the old value stays, because a file may be empty or missing for a moment while it is replaced.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ pub(crate) type Source<T> = Arc<dyn Fn() -> Option<T> + Send + Sync>;
 pub(crate) struct CredentialSetting<T> {
     pub(crate) value: Option<T>,
     pub(crate) source: Option<Source<T>>,
-    /// The file to read when the client is built. It takes the place of the other two.
+    /// The file to read when the client is built. It overrides `value` and `source`.
     pub(crate) file: Option<PathBuf>,
 }
 
@@ -63,7 +63,8 @@ impl<T> fmt::Debug for CredentialSetting<T> {
     }
 }
 
-/// Returns a source that rereads a regular file. A pipe has nothing more to give, and could block.
+/// Returns a source that rereads a regular file. It does not reread a pipe, which is empty by then
+/// and could block.
 pub(crate) fn file_source<T: 'static>(
     path: PathBuf,
     read: fn(&Path) -> Result<T, String>,
@@ -83,7 +84,7 @@ impl<T: Clone> Credential<T> {
         self.value().clone()
     }
 
-    /// Asks the source again. Returns whether the value has changed.
+    /// Reloads the value from its source. Returns whether the value has changed.
     pub(crate) fn reload(&self, is_same: impl FnOnce(&T, &T) -> bool) -> bool {
         let Some(new) = self.source.as_ref().and_then(|source| source()) else {
             return false;

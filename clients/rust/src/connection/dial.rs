@@ -1,4 +1,10 @@
-//! From an address to an authenticated connection: resolving, TCP, TLS and the handshake.
+//! A *dial* is one try to connect to an address: the name lookup, TCP, TLS and the handshake. In
+//! the handshake the server sends a *challenge*, and the client replies with a digest of that and
+//! the auth token. [`reconnect`](super::reconnect) calls the [`Dialer`], and passes each connection
+//! to a session.
+//!
+//! The dialer also reloads the credentials after a refusal, and remembers why dials failed, for
+//! error messages.
 
 use std::io;
 use std::net::SocketAddr;
@@ -71,16 +77,17 @@ pub(crate) struct Dialer {
     pub(crate) auth_token: Credential<Vec<u8>>,
     /// The number of times that a credential has changed.
     pub(crate) generation: AtomicU64,
+    /// The address and the cause of the newest dial that failed.
     pub(crate) last_error: Mutex<Option<String>>,
-    /// An address at which TCP has connected without TLS, and no challenge has arrived. A server
-    /// for TLS or HTTP waits for its client to speak. It is set during the dial, because a call may
-    /// end before that does.
+    /// An address that accepted a connection without TLS, and has sent no challenge. That suggests
+    /// a server for TLS or HTTP, which waits for its client to send first. This is set during the
+    /// dial, because a call may fail before the dial does.
     pub(crate) mute_address: Mutex<Option<String>>,
     /// True once the hint about a mute address is logged. A program may fail many calls a second.
     pub(crate) has_logged_hint: AtomicBool,
 }
 
-/// A connection on which the client has answered the server's challenge.
+/// A connection on which the client has sent its response to the server's challenge.
 pub(crate) struct Connection {
     pub(crate) stream: Stream,
     /// The time until the server's challenge came. That is one round trip, as the server sends it
@@ -110,7 +117,7 @@ impl Dialer {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Asks the sources of the credentials again.
+    /// Reloads the credentials from their sources, and starts a new generation if one has changed.
     pub(crate) fn reload(&self) {
         let has_changed = self.auth_token.reload(Vec::eq);
         #[cfg(feature = "tls-no-provider")]
@@ -124,8 +131,10 @@ impl Dialer {
         }
     }
 
-    /// Returns the reason to report for a connection that was dialled in `generation`. A refusal
-    /// of credentials that have been replaced since then must not fail any call.
+    /// Returns the reason to report for the end of a connection that was dialled with the
+    /// credentials of `generation`. If the server refused them, this reloads them. A refusal of
+    /// credentials that have since been replaced must not fail any call, so it is reported as a
+    /// lost connection.
     pub(crate) fn reason_to_report(
         &self,
         reason: &DisconnectReason,
@@ -163,17 +172,20 @@ impl Dialer {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Connects to `address` and sends the proof of the auth token. A server does not answer a
-    /// right one, so a wrong one is noticed only by the first frame.
+    /// Connects to `address` and sends the proof of the auth token. The server does not confirm a
+    /// correct token, so only the session learns of a wrong one, from its first reply.
     pub(crate) async fn dial(&self, address: &str) -> Result<Connection, DisconnectReason> {
         let has_plain_tcp = AtomicBool::new(false);
         let dialled = self.resolve_and_connect(address, &has_plain_tcp).await;
+        // The address is no longer mute if it sent its challenge, or accepted no connection.
         if dialled.is_ok() || !has_plain_tcp.into_inner() {
             self.mute_address().take_if(|mute| mute == address);
         }
         dialled
     }
 
+    /// Resolves `address`, and tries its IP addresses side by side. Sets `has_plain_tcp` if one
+    /// accepts a connection without TLS.
     async fn resolve_and_connect(
         &self,
         address: &str,
@@ -209,7 +221,8 @@ impl Dialer {
         Ok(ordered.into_iter().map(ResolvedAddress::Tcp).collect())
     }
 
-    /// Connects to one address. `cause` gets the system's error, if there is one.
+    /// Connects to one resolved address, and does the handshake. `cause` gets the system's error,
+    /// if there is one.
     async fn connect(
         &self,
         to: ResolvedAddress,
@@ -223,7 +236,7 @@ impl Dialer {
             match error.kind() {
                 #[cfg(feature = "tls-no-provider")]
                 _ if Tls::is_untrusted(&error) => DisconnectReason::Certificate,
-                // TLS says this if the other end does not speak it.
+                // The TLS library returns this if the other end does not speak TLS.
                 io::ErrorKind::InvalidData => DisconnectReason::Protocol,
                 _ => DisconnectReason::Lost,
             }
@@ -278,7 +291,7 @@ async fn open_tcp(socket: SocketAddr) -> io::Result<TcpStream> {
     Ok(tcp)
 }
 
-/// Reads the server's challenge, or the error that it sends instead of one or behind one.
+/// Reads the server's challenge. Fails if the server sends an error instead of it, or after it.
 async fn read_challenge(stream: &mut Stream) -> Result<Nonce, DisconnectReason> {
     let mut line = Vec::with_capacity(HANDSHAKE_LINE_BYTES_MAX + 1);
     loop {
@@ -287,11 +300,11 @@ async fn read_challenge(stream: &mut Stream) -> Result<Nonce, DisconnectReason> 
         };
         match decode_challenge(&line) {
             Decode::Complete(nonce, consumed) if consumed == line.len() => return Ok(nonce),
-            // A server that stops says so without waiting for the answer to its challenge.
+            // A server that is shutting down sends an error without waiting for the digest.
             Decode::Complete(_, consumed) if line[consumed] == b'E' => {
                 return unknown_or(&line[consumed..], DisconnectReason::Lost);
             }
-            // Nothing else may follow before the answer.
+            // The server must send nothing else before it has the digest.
             Decode::Complete(..) => return Err(DisconnectReason::Protocol),
             Decode::Refused(Reason::NotActive | Reason::NoLeader) => {
                 return Err(DisconnectReason::Lost);
@@ -329,7 +342,7 @@ impl Stream {
         }
     }
 
-    /// Returns ready if the socket takes bytes.
+    /// Returns `Ready` if the socket accepts bytes.
     pub(crate) fn poll_write_ready(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(tcp) => tcp.poll_write_ready(cx),

@@ -1,10 +1,14 @@
-//! The dispatcher gives each call to a connection, or queues it until there is one.
+//! The dispatcher passes each call to the leader's session, or queues it until there is one. It is
+//! the only state that callers and sessions share, and it also closes the client.
 //!
-//! It is the one thing that callers and connections share. Its lock is held for a few steps on
-//! plain data, never across an await, and no value whose drop does more than free memory is dropped
-//! under it. A call that cannot be sent is queued here until its deadline. Each event that can
-//! change that (a connection, a leader, the end of a pause) makes the dispatcher try the queued
-//! calls again.
+//! Callers submit calls. Sessions report connections, disconnections and announcements of a leader,
+//! which the dispatcher passes to [`Routes`]. After each such event, and at the end of a pause, its
+//! own task ([`Dispatcher::run`]) tries the queued calls again. A call that is still queued at its
+//! deadline fails.
+//!
+//! One mutex guards the routes and the queue. It is held for a few steps on plain data, and never
+//! across an await. Dropping or failing a call can submit a release or a withdrawal, which takes
+//! the mutex again. So no value whose drop does more than free memory is dropped under it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,11 +37,11 @@ use crate::connection::routes::{Route, Routes, SessionMessage, SessionSender};
 use crate::error::DisconnectReason;
 use crate::{Error, Obstacle, logging};
 
-/// The longest time that closing takes.
+/// The maximum time that closing waits for calls in flight.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The time after a call's end for which a caller in another runtime than the client's still waits
-/// for the client's tasks to end the call. A runtime with a single thread may not be running.
+/// The time after its deadline for which a caller outside the client's runtime still waits for the
+/// client's tasks to end its call. If that runtime has a single thread, it may not be running.
 const FOREIGN_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The precision of the deadlines of queued calls, and the interval at which a client that is being
@@ -51,7 +55,7 @@ pub(crate) struct ClientSettings {
     pub(crate) probing: bool,
     /// True if a single server at one of the addresses is a mistake.
     pub(crate) requires_cluster: bool,
-    /// The most addresses of leaders that are dialled beside the configured ones.
+    /// The maximum number of announced leaders that are dialled besides the configured addresses.
     pub(crate) followed_max: usize,
     pub(crate) acquires_max: usize,
     pub(crate) clock: Clock,
@@ -67,7 +71,7 @@ pub(crate) struct Dispatcher {
     pub(crate) limits: CallLimits,
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) holdings: Holdings,
-    /// The warning that the server forgets sticky grants and records.
+    /// Completes with the warning that a restart of the server would forget sticky grants and runs.
     pub(crate) volatile_warning: std::sync::Once,
     /// The records of the last runs that got a warning, the newest first.
     pub(crate) warned_runs: Mutex<std::collections::VecDeque<wire::Key>>,
@@ -75,9 +79,9 @@ pub(crate) struct Dispatcher {
     pub(crate) lifecycle: Lifecycle,
     /// Wakes the dispatcher's own task.
     wake: Notify,
-    /// Wakes the callers that wait until the client is ready.
+    /// Wakes the tasks that wait for a change of the routes or of the client's phase.
     changed: watch::Sender<()>,
-    /// Ends the pause before the next dial of an address; one for each.
+    /// For each address: ends the pause before its next dial.
     dial_now: Vec<Notify>,
     /// Ends the long pauses before dials when a call comes.
     demand: Notify,
@@ -87,8 +91,9 @@ pub(crate) struct Dispatcher {
 struct RoutesAndQueue {
     routes: Routes,
     queue: CallQueue<Call>,
-    /// True once a node has accepted the credentials. Until then a refusal is taken for a mistake
-    /// in the settings, and afterwards for a rotation.
+    /// True once a node has accepted the credentials. Until then a refusal counts as a mistake in
+    /// the settings, and fails the calls. Afterwards it counts as a rotation, which some calls wait
+    /// out.
     was_accepted: bool,
 }
 
@@ -122,7 +127,7 @@ impl Dispatcher {
         self.next_owner.store(owner, Ordering::Relaxed);
     }
 
-    /// Submits a request that is safe to repeat.
+    /// Submits a request that is safe to repeat. [`Carrier::submit`] gives it its owner id.
     pub(crate) fn submit_repeatable(
         &self,
         key: Key,
@@ -172,7 +177,7 @@ impl Dispatcher {
         self.state().routes.unlisted_leader().map(str::to_owned)
     }
 
-    /// Returns once a call could be sent.
+    /// Returns once a call could be sent. Fails at the deadline, or earlier if waiting cannot help.
     pub(crate) async fn wait_ready(&self, deadline: Instant) -> Result<(), Error> {
         let mut changed = self.changed.subscribe();
         loop {
@@ -187,6 +192,7 @@ impl Dispatcher {
             };
             if now >= deadline {
                 let error = self.state().routes.unserved_error();
+                // This logs a hint if a server accepted the connection and then stayed silent.
                 self.settings.dialer.mute_address_for(&error);
                 return Err(error);
             }
@@ -199,7 +205,7 @@ impl Dispatcher {
         self.state().routes.address(index).to_owned()
     }
 
-    /// See [`Routes::begin_dial`].
+    /// Returns the address to dial. See [`Routes::begin_dial`].
     pub(crate) fn begin_dial(&self, index: usize) -> String {
         self.state().routes.begin_dial(index).to_owned()
     }
@@ -209,7 +215,7 @@ impl Dispatcher {
         self.state().routes.is_other_node(index, address)
     }
 
-    /// See [`Routes::connected`].
+    /// Registers the new session of the node at `index`.
     pub(crate) fn connected(&self, index: usize, session: SessionSender) {
         let mut state = self.state();
         state.routes.connected(index, session, Instant::now());
@@ -217,7 +223,7 @@ impl Dispatcher {
         self.notify();
     }
 
-    /// See [`Routes::disconnected`].
+    /// Records that the session of the node at `index` has ended, or that its dial has failed.
     pub(crate) fn disconnected(&self, index: usize, reason: DisconnectReason) {
         let mut state = self.state();
         let before = state.routes.obstacle();
@@ -226,7 +232,7 @@ impl Dispatcher {
         self.notify();
     }
 
-    /// See [`Routes::leader_announced`].
+    /// Handles an announcement by the node at `from` that `address` leads.
     pub(crate) fn leader_announced(&self, from: usize, address: &str) {
         let mut state = self.state();
         let leader = state.routes.leader_announced(from, address, Instant::now());
@@ -234,12 +240,12 @@ impl Dispatcher {
         self.dial_leader(leader, address);
     }
 
-    /// See [`Routes::is_outdated`].
+    /// Returns whether the node at `index` still names a former leader.
     pub(crate) fn is_outdated(&self, index: usize) -> bool {
         self.state().routes.is_outdated(index)
     }
 
-    /// See [`Routes::moved`].
+    /// Handles a refusal in which the node at `from` redirects the client to `address`.
     pub(crate) fn moved(&self, from: usize, address: &str) {
         let mut state = self.state();
         let before = state.routes.obstacle();
@@ -257,7 +263,7 @@ impl Dispatcher {
         self.notify();
     }
 
-    /// See [`Routes::credentials_accepted`].
+    /// Records that a node has accepted the auth token.
     pub(crate) fn credentials_accepted(&self) {
         let mut state = self.state();
         state.was_accepted = true;
@@ -270,7 +276,7 @@ impl Dispatcher {
         state.was_accepted && state.routes.refusal().is_some()
     }
 
-    /// See [`Routes::has_leader`].
+    /// Returns whether a connected node is known to lead, or is a single server.
     pub(crate) fn has_leader(&self) -> bool {
         self.state().routes.has_leader()
     }
@@ -284,7 +290,8 @@ impl Dispatcher {
         }
     }
 
-    /// Returns the reason once a waiting call has had no leader for `duration` without a break.
+    /// Returns the cause as an error, once the client has had no leader for `duration` without a
+    /// break.
     pub(crate) async fn leaderless_for(&self, duration: Duration) -> Error {
         loop {
             self.until_has_leader(false).await;
@@ -305,7 +312,8 @@ impl Dispatcher {
             // The sender lives as long as `self`.
             let _ = changed.changed().await;
         }
-        // Made before the check, so that no call is missed. A grant begins with a call, too.
+        // Subscribe before the check, so that no new call is missed. That also covers new grants,
+        // because each begins with a call.
         let call = self.demand.notified();
         let has_calls = self.limits.has_calls() || self.backlog.has_requests_in_flight();
         if self.holdings.is_empty() && !has_calls {
@@ -313,29 +321,31 @@ impl Dispatcher {
         }
     }
 
-    /// See [`Routes::no_leader_known`].
+    /// Records a node's reply that it knows no leader.
     pub(crate) fn no_leader_known(&self) {
         self.state().routes.no_leader_known();
     }
 
-    /// See [`Routes::served`].
+    /// Records the first reply from the lock table of the node at `index`, which shows that it
+    /// leads.
     pub(crate) fn served(&self, index: usize) {
         self.state().routes.served(index);
         self.notify();
     }
 
-    /// Wakes all that may go on after a change of the routes or of the phase.
+    /// Wakes every task that may continue after a change of the routes or of the phase.
     fn notify(&self) {
         self.wake.notify_one();
         self.changed.send_replace(());
     }
 
-    /// Returns once the node at this address is said to lead, so that dialling it is worthwhile.
+    /// Returns once the node at `index` has been named as the leader, so that dialling it is
+    /// worthwhile.
     pub(crate) async fn dial_requested(&self, index: usize) {
         self.dial_now[index].notified().await;
     }
 
-    /// Begins to close the client: no acquire is accepted any more, and the calls under way end.
+    /// Begins to close the client, which then accepts no new acquire. [`Self::run`] does the rest.
     pub(crate) fn close(&self) {
         self.limits.close_acquires();
         self.lifecycle.advance(ClientPhase::Closing);
@@ -343,11 +353,13 @@ impl Dispatcher {
     }
 
     /// Returns once the client is closed and its tasks have ended, or work only for running jobs.
+    /// Waits for at most [`CLOSE_TIMEOUT`].
     pub(crate) async fn until_close_completes(&self) {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         let ended = async {
             self.lifecycle.reached(ClientPhase::FinishingJobs).await;
-            // A job may have ended since an earlier close, and left its finish or its release.
+            // A job may have ended since an earlier close, and its finish or its release may still
+            // be in flight.
             while !self.is_closed() && !self.limits.is_idle() {
                 timeout_at(&self.settings.runtime, Instant::now() + TICK, self.closed()).await;
             }
@@ -368,7 +380,8 @@ impl Dispatcher {
         self.lifecycle.reached(ClientPhase::Closed).await;
     }
 
-    /// Serves the queue and the backlog while the client is open, then closes the client.
+    /// The dispatcher's own task. Serves the queue and the backlog while the client is open, and
+    /// then closes the client in steps.
     pub(crate) async fn run(&self) {
         let closing = self.lifecycle.reached(ClientPhase::Closing);
         let backlog = self.backlog.drain(|unanswered, place| {
@@ -387,11 +400,13 @@ impl Dispatcher {
             never = backlog => never,
             never = self.serve_queue() => never,
         }
+        // Acquires end first. Their withdrawals, and the releases in flight, get time to finish.
         self.end_queued(
             || SessionMessage::Close,
             |call| matches!(call, Call::Acquire(_)),
         );
         self.finish_releases().await;
+        // A run that has begun still needs its renewals and its finish, however long it takes.
         if self.lifecycle.has_jobs() {
             self.lifecycle.advance(ClientPhase::FinishingJobs);
             self.end_queued(
@@ -408,6 +423,7 @@ impl Dispatcher {
         self.end_all();
     }
 
+    /// Calls [`Self::tick`] whenever the routes or the queue have changed, or a timer is due.
     async fn serve_queue(&self) -> ! {
         loop {
             let now = Instant::now();
@@ -420,7 +436,8 @@ impl Dispatcher {
         }
     }
 
-    /// Serves the queue until the calls that closing waits for have ended, or their time has.
+    /// Serves the queue until the calls that closing waits for have ended, for at most
+    /// [`CLOSE_TIMEOUT`].
     async fn finish_releases(&self) {
         let deadline = Instant::now() + CLOSE_TIMEOUT;
         while !self.limits.is_idle() && Instant::now() < deadline {
@@ -438,7 +455,8 @@ impl Dispatcher {
         self.end_queued(|| SessionMessage::End, |_| true);
     }
 
-    /// Ends the queued calls that `is_meant` selects. `message` makes the sessions end theirs.
+    /// Fails the queued calls that `is_meant` selects, and sends `message` to every session, so
+    /// that it ends such calls too.
     fn end_queued(&self, message: fn() -> SessionMessage, is_meant: impl Fn(&Call) -> bool) {
         let mut ended = Vec::new();
         {
@@ -464,6 +482,7 @@ impl Dispatcher {
         let next = {
             let mut state = self.state();
             while let Some(call) = state.queue.pop_expired(now) {
+                // A call that was waiting out a refusal of the credentials reports that refusal.
                 let refusal = state
                     .routes
                     .refusal()
@@ -476,6 +495,7 @@ impl Dispatcher {
             }
             let route_from = state.send_queued(now, &mut failed);
             let deadline = state.queue.next_deadline();
+            // Deadlines that are close together share one tick.
             let deadline = deadline.map(|deadline| deadline.max(now + TICK));
             deadline.into_iter().chain(route_from).min()
         };
@@ -531,6 +551,8 @@ impl Carrier for Dispatcher {
     }
 
     fn submit(&self, mut call: Call) {
+        // Find the phase of closing from which this kind of call is refused, and the owner id that
+        // must be replaced, if any. An attempt of an acquire keeps its own.
         let (refused_from, owner) = match &mut call {
             Call::Acquire(_) => (ClientPhase::Closing, None),
             Call::Release(release) => (
@@ -551,8 +573,9 @@ impl Carrier for Dispatcher {
         self.demand.notify_waiters();
         let (rejected, is_queue_empty) = {
             let mut state = self.state();
-            // Both are checked under the lock. A change of either is followed by taking the lock to
-            // end the queued calls. So no call can be queued after that and wait for ever.
+            // Check the cancellation and the phase under the lock. Whatever changes either takes
+            // the lock afterwards to end the queued calls, so this call cannot be queued too late
+            // for that, and wait for ever.
             let is_cancelled = matches!(&call, Call::Acquire(acquire) if acquire.is_cancelled());
             let rejected = if is_cancelled || self.lifecycle.phase() >= refused_from {
                 Some((call, self.limits.closed_error()))
@@ -584,11 +607,12 @@ impl Carrier for Dispatcher {
             let mut state = self.state();
             let queued = state.queue.remove(owner);
             if queued.is_none() {
+                // The dispatcher does not track which session has a call.
                 state.routes.send_to_all(|| SessionMessage::Cancel(owner));
             }
             queued
         };
-        // Not under the lock.
+        // Drop the call only after the lock is released.
         drop(queued);
     }
 
@@ -640,11 +664,12 @@ impl BackgroundWithdrawal for Dispatcher {
 }
 
 impl RoutesAndQueue {
-    /// Gives `call` to a session or queues it. Returns it if no session will ever take it.
+    /// Passes `call` to a session, or queues it. Returns it with its error if waiting cannot help.
     fn send_or_queue(&mut self, call: Call, now: Instant) -> Option<(Call, Error)> {
         match self.routes.choose(now) {
             Route::Session(session) => {
                 let sent = session.send(SessionMessage::Call(call));
+                // The session has just ended, and the call waits for the next one.
                 if let Err(SendError(SessionMessage::Call(call))) = sent {
                     self.queue.push(call);
                 }
@@ -664,8 +689,8 @@ impl RoutesAndQueue {
         }
     }
 
-    /// Sends the queued calls, oldest first, until one finds no connection; nor do all behind it.
-    /// Returns the time from which on there is one, if that is known.
+    /// Sends the queued calls, oldest first, for as long as there is a session. Adds those that
+    /// cannot wait to `failed`. Returns the time at which a session can be tried, if that is known.
     fn send_queued(&mut self, now: Instant, failed: &mut Vec<(Call, Error)>) -> Option<Instant> {
         while !self.queue.is_empty() {
             match self.routes.choose(now) {
@@ -684,7 +709,9 @@ impl RoutesAndQueue {
         None
     }
 
-    /// Returns whether `call` waits for the next connection although all failed for `reason`.
+    /// Returns whether `call` stays queued although no address is connected, and one has failed for
+    /// a lasting `reason`, such as a refused auth token. During a rotation, renewals and calls that
+    /// retry wait for the new credentials.
     fn keeps_waiting(&self, call: &Call, reason: &DisconnectReason) -> bool {
         let is_rotation = self.was_accepted && reason.is_about_credentials();
         match call {
@@ -692,7 +719,8 @@ impl RoutesAndQueue {
             Call::Release(call) => is_rotation && call.caller.is_none(),
             Call::Repeatable(call) => match call.request {
                 Repeatable::Renew { .. } | Repeatable::Sticky { .. } => is_rotation,
-                // It has no caller to report to, and one bad frame does not rule out a good server.
+                // A withdrawal has no caller to report to, and one bad frame does not rule out a
+                // good server.
                 Repeatable::Withdraw { .. } => is_rotation || *reason == DisconnectReason::Protocol,
                 Repeatable::Backlogged { .. } => true,
                 Repeatable::Watch { .. } => false,
@@ -712,7 +740,8 @@ impl RoutesAndQueue {
     }
 }
 
-/// Unlocks the state, and logs its obstacle unless that is the one from `before` a change.
+/// Releases the lock, and logs why calls cannot reach the leader, unless the reason is the same as
+/// `before`.
 fn log_new_obstacle(state: MutexGuard<'_, RoutesAndQueue>, before: Option<Obstacle>) {
     let obstacle = state.routes.obstacle();
     drop(state);
@@ -721,7 +750,8 @@ fn log_new_obstacle(state: MutexGuard<'_, RoutesAndQueue>, before: Option<Obstac
     }
 }
 
-/// Ends a call that no session has. No byte of an acquire was sent then; a release may have been.
+/// Fails a call that no session has. An acquire is certainly not granted then, but an earlier try
+/// of another request may have taken effect.
 fn fail(call: Call, error: Error) {
     match call {
         Call::Acquire(acquire) => acquire.fail(error),

@@ -1,4 +1,6 @@
-//! The handles to the dispatcher. Their drop closes the client when no caller or no task is left.
+//! The two kinds of handle to the dispatcher. Clients and tickets have a [`DispatcherHandle`], and
+//! the client closes when the last one is dropped. The tasks for the connections and the queue each
+//! have a [`TaskGuard`], and the client closes if one of them ends early.
 
 use std::fmt;
 use std::ops::Deref;
@@ -9,9 +11,9 @@ use crate::connection::lifecycle::ClientPhase;
 
 /// Counts one of the tasks that work for a client, until it is dropped.
 ///
-/// Fault answered: calls that wait for ever for tasks that are gone. Tasks end after the client was
-/// closed. If one ends before that, it panicked, or its runtime ended, which drops all tasks. Then
-/// the drop of this closes the client.
+/// Handles: calls that wait for ever for tasks that are gone. A task normally ends only after the
+/// client has closed. If it ends earlier, it has panicked, or its runtime has ended and dropped all
+/// tasks. Dropping the guard then closes the client, which fails those calls.
 pub(crate) struct TaskGuard(Arc<Dispatcher>);
 
 impl TaskGuard {
@@ -37,7 +39,7 @@ impl Drop for TaskGuard {
     }
 }
 
-/// A share in an open client. The drop of the last one begins to close the client.
+/// A handle that keeps the client open. Dropping the last one begins to close the client.
 #[derive(Clone)]
 pub(crate) struct DispatcherHandle(Arc<CloseOnDrop>);
 

@@ -1,7 +1,7 @@
 //! Happy Eyeballs: several addresses of one server are tried side by side.
 //!
-//! Fault answered: a name with several addresses whose first one never answers. If the addresses
-//! were tried one after the other, the first one would take all the time of each dial, and no other
+//! Handles: a name with several addresses whose first one never answers. If the addresses were
+//! tried one after the other, the first one would take all the time of each dial, and no other
 //! would ever be tried. Here the next attempt begins when the one before has failed, or after
 //! [`ATTEMPT_DELAY`] without a result. The first attempt to succeed wins and the others are
 //! dropped. All attempts begin in the first half of the time, so an address that works is reached
@@ -28,7 +28,7 @@ use tokio::time::{sleep, timeout};
 /// first nameserver is gone, the second one is asked only after 5 s.
 pub(crate) const RESOLVE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The most addresses that are tried in one dial.
+/// The maximum number of addresses that are tried in one dial.
 const ADDRESSES_MAX: usize = 64;
 
 /// The time between the starts of two attempts, as the RFC recommends; less if there are many.
@@ -40,8 +40,8 @@ pub(crate) async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Tries `addresses` in their order and returns the result of the first attempt to succeed. If none
-/// does within `connect_timeout`, the error is that of an attempt that was answered, if there is
-/// one: it says more than silence. The default of `E` stands for no answer.
+/// does within `connect_timeout`, returns the error of an attempt that got a response, if there is
+/// one, because that is more useful than silence. `E::default()` stands for no response.
 pub(crate) async fn connect_to_first<A, T, E, F>(
     mut addresses: Vec<A>,
     connect_timeout: Duration,

@@ -1,7 +1,8 @@
 //! The keys that one client holds, and the task or thread that acquired each.
 //!
-//! Locks are not reentrant, so a nested acquire waits for itself. It is reported and not refused,
-//! because the ticket may have moved to another task, which will release it.
+//! Locks are not reentrant, so a nested acquire of the same key waits for itself. The client warns
+//! of that, but does not refuse it, because the ticket may have moved to another task, which will
+//! release it.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -24,6 +25,7 @@ impl Holdings {
         holding
     }
 
+    /// Removes one ticket, and the entry with its last ticket.
     pub(crate) fn remove(&self, holding: Holding) {
         let mut counts = self.counts();
         if let Some(count @ 2..) = counts.remove(&holding) {
@@ -40,6 +42,7 @@ impl Holdings {
     pub(crate) fn blocks_caller(&self, key: &Key, limit: Limit) -> bool {
         let (caller, mut limit, mut held) = (caller(), limit.get(), 0);
         let counts = self.counts();
+        // The smallest limit among a key's holders and the new request is the one that counts.
         let own = counts.range((caller, key.clone(), 0)..);
         for ((.., own_limit), count) in own.take_while(|(own, _)| (own.0, &own.1) == (caller, key))
         {

@@ -1,4 +1,5 @@
-//! The life of a client: open, closing, closed, and the tasks that work for it meanwhile.
+//! The phases of a client, from open to closed, and the counts of its tasks and running jobs. The
+//! dispatcher advances the phase as it closes the client, and other code reads or awaits it.
 
 use tokio::sync::watch;
 
@@ -6,9 +7,9 @@ use tokio::sync::watch;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ClientPhase {
     Open,
-    /// No acquire is accepted any more; releases are finished.
+    /// No new acquire is accepted. Releases in flight get time to finish.
     Closing,
-    /// Only the jobs that were running are still served. It is skipped if there are none.
+    /// Only the jobs that were running are still served. This phase is skipped if there are none.
     FinishingJobs,
     /// Every call has ended, and all tasks end.
     Closed,

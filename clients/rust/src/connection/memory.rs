@@ -16,7 +16,7 @@ impl MemoryStream for DuplexStream {
     fn set_reset_on_close(&mut self, _: bool) {}
 }
 
-/// An answer of a [`MemoryNetwork`].
+/// The future that a method of [`MemoryNetwork`] returns.
 pub type MemoryFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A network that the client and its servers share.

@@ -1,8 +1,9 @@
-//! The way to the leader.
+//! The connections to the servers, and the choice among them.
 //!
-//! The [`dispatcher`] gives each call to the connection that [`routes`] chooses, or holds it in its
-//! [`queue`]. For each address, [`reconnect`] alternates between a [`dial`] and a [`session`],
-//! whose unanswered requests are [`pending`].
+//! The [`dispatcher`] passes each call to the session that [`routes`] chooses, or keeps it in its
+//! [`queue`]. For each address, [`reconnect`] alternates between a [`dial`], which is one try to
+//! connect, and a [`session`], which serves the connection. A session's requests without a reply
+//! are [`pending`].
 
 pub(crate) mod contact;
 pub(crate) mod credentials;

@@ -1,7 +1,9 @@
-//! Following the holders of a key, with one long poll after another.
+//! Follows the holders of a key, with one long poll after another. A user's watch has a poller, and
+//! so does an exclusive ticket that watches for a release by force.
 //!
-//! Each poll names the version that the last one returned. Versions are the same on every node, so
-//! a poll that is repeated on a new leader misses no change of the newest state.
+//! Each poll names the version of the holders that the last one returned. The server replies when
+//! its version differs, or after 30 s. Versions are the same on every node, so a poll that is
+//! repeated on a new leader misses no change of the newest state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,10 +30,13 @@ type PollAnswer = oneshot::Receiver<Result<Arc<Holders>, Error>>;
 /// The polls of one key.
 pub(crate) struct KeyPoller {
     pub(crate) key: Key,
+    /// The version of the holders that [`Self::next`] returned last.
     seen: Version,
-    /// The place of a ticket's own watch, which it keeps between polls.
+    /// `Some` for a ticket's own watch, which keeps its permit between polls. A user's watch takes
+    /// one for each poll.
     ticket_permit: Option<Arc<Permit>>,
-    /// Kept here and not in a future, because the server cannot cancel a poll.
+    /// The current poll and its deadline. A poll cannot be cancelled on the server, so it is kept
+    /// here, and the next call resumes it if the caller has dropped its future.
     in_flight: Option<(PollAnswer, Instant)>,
 }
 
@@ -68,6 +73,7 @@ impl KeyPoller {
                 None => self.poll(dispatcher, self.seen).await,
             };
             match state {
+                // Nothing has changed, so poll again.
                 Ok(state) if state.version() == self.seen => {}
                 Ok(state) => {
                     self.seen = state.version();
@@ -82,13 +88,14 @@ impl KeyPoller {
         }
     }
 
+    /// Polls for a user's watch, and updates `contact` according to the result.
     async fn poll_with_contact(
         &mut self,
         dispatcher: &Dispatcher,
         contact: &mut Contact,
     ) -> Result<Arc<Holders>, Error> {
         loop {
-            // A poll without a version is answered at once, which shows that contact is back.
+            // A poll without a version gets its reply at once, which shows that contact is back.
             let after = if contact.is_lost() {
                 Version::NONE
             } else {
@@ -98,6 +105,7 @@ impl KeyPoller {
                 biased;
                 state = self.poll(dispatcher, after) => state,
                 () = contact.timed_out(dispatcher) => {
+                    // Replace the long poll by one that gets a reply as soon as there is a leader.
                     self.in_flight = None;
                     contact.set(false, &self.key);
                     continue;
@@ -105,6 +113,7 @@ impl KeyPoller {
             };
             match &state {
                 Ok(_) => contact.set(true, &self.key),
+                // A limit was reached, which is no outage.
                 Err(Error::Busy | Error::ClientCapacity) => {}
                 Err(error) if is_transient(error, dispatcher) => contact.set(false, &self.key),
                 Err(_) => {}
@@ -113,6 +122,8 @@ impl KeyPoller {
         }
     }
 
+    /// Awaits the poll in flight. If there is none, first submits one for a change after version
+    /// `after`.
     async fn poll(
         &mut self,
         dispatcher: &Dispatcher,
@@ -140,7 +151,8 @@ impl KeyPoller {
     }
 }
 
-/// Returns whether a watch continues after `error`.
+/// Returns whether a watch continues after `error`. A refusal of the credentials is transient if
+/// they have worked before, because a rotation is then likely.
 fn is_transient(error: &Error, dispatcher: &Dispatcher) -> bool {
     error.is_temporary()
         || matches!(error, Error::Auth | Error::Protocol) && dispatcher.expects_new_credentials()
@@ -149,7 +161,8 @@ fn is_transient(error: &Error, dispatcher: &Dispatcher) -> bool {
 /// Returns the current holders of `key`.
 pub(crate) async fn holders(dispatcher: &Dispatcher, key: Key) -> Result<Vec<Holder>, Error> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
-    // Closing waits for this place. The future holds it, so an abandoned look-up delays nothing.
+    // Take a permit for releases, because closing waits for those. This future holds it, not the
+    // request, so a look-up whose caller is gone does not delay closing.
     let _place = dispatcher.limits.admit_release(deadline).await?;
     let permit = Arc::new(dispatcher.limits.admit_look_up(deadline).await?);
     let answer = submit(dispatcher, key, Version::NONE, false, deadline, permit);
@@ -157,6 +170,7 @@ pub(crate) async fn holders(dispatcher: &Dispatcher, key: Key) -> Result<Vec<Hol
     Ok(state.to_vec())
 }
 
+/// Submits one poll, and returns the channel for its result.
 fn submit(
     dispatcher: &Dispatcher,
     key: Key,

@@ -1,8 +1,8 @@
-//! The queue of the calls that have no connection, in the order of their arrival. Plain data.
+//! The dispatcher's queue of the calls that are waiting for a session, in order of arrival.
 //!
-//! Fault answered: thousands of calls that are dropped at once, each of which searched all the
-//! others while it held the dispatcher's lock. Here no method goes over the calls. Each removes
-//! one, found by its place, its owner or its deadline, and each of the three has an index.
+//! Handles: thousands of calls that are dropped at once. If each searched the whole queue, it would
+//! hold the dispatcher's lock for too long. So no method iterates over the calls. Each removes one
+//! call, found by its position, its owner id or its deadline, and all three have an index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::call::request::Call;
 
 /// The properties by which a queued call is found. They do not change while it is queued.
 pub(crate) trait QueuedCall {
-    /// Returns the latest end of the call.
+    /// Returns the time at which the call fails if it is still queued.
     fn deadline(&self) -> Instant;
 
     /// Returns the owner of an acquire; other calls are not looked up by theirs.
@@ -39,9 +39,10 @@ impl QueuedCall for Call {
 
 /// A queue of calls with three indexes.
 pub(crate) struct CallQueue<C> {
-    /// By a number that grows in the order of arrival.
+    /// The calls, by a number that grows in the order of arrival.
     calls: BTreeMap<u64, C>,
     next_number: u64,
+    /// The number of each queued acquire, by its owner id.
     acquires: BTreeMap<Owner, u64>,
     deadlines: BTreeSet<(Instant, u64)>,
 }

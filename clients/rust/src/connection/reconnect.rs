@@ -1,15 +1,15 @@
-//! Keeps one address connected: dials, serves the connection, dials again.
+//! The connector: one task for each address, which dials, serves the session, and dials again.
 //!
-//! Fault answered: many clients that reconnect at the same time to a node which has just restarted
-//! or changed its role, and keep it busy. So there is a random pause before each new dial. After a
-//! connection that worked it is 0 to [`PAUSE_FIRST`]. With each dial that fails after that it
-//! grows: it is half to the whole of a time that begins at [`PAUSE_FIRST`] and doubles up to
-//! [`PAUSE_MAX`]. News that the node there leads ends a pause, as the node can serve now.
+//! Handles: many clients that reconnect together to a node which has just restarted or changed its
+//! role, and keep it busy. So there is a random pause before each new dial. After a connection that
+//! worked, it is 0 to 100 ms. After a failed dial it is 50 to 100 ms, and it doubles with each
+//! further failure, up to 1.6 to 3.2 s. An announcement that this node leads ends the pause,
+//! because the node can serve now.
 //!
-//! Handles: a lease that runs out during such a pause. While the client holds a grant or has a call
+//! Handles: a lease that expires during such a pause. While the client holds a grant or has a call
 //! in flight, no pause is longer than [`PAUSE_IN_DEMAND_MAX`], and a new call ends a longer one.
-//! That waits while the leader and most nodes are connected, because they announce any new leader.
-//! Thousands of holders would otherwise flood a node that is down.
+//! This does not apply while the leader and a majority of the nodes are connected, because those
+//! announce any new leader. Thousands of holders would otherwise flood a node that is down.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,10 +29,11 @@ const PAUSE_MAX: Duration = Duration::from_millis(3200);
 /// The longest pause of a client that holds a grant or has a call in flight.
 const PAUSE_IN_DEMAND_MAX: Duration = Duration::from_millis(200);
 
-/// The time after which a connection counts as one that worked, even if nothing was asked on it.
+/// The time after which a connection counts as one that worked, even if it carried no request.
 const WORKING_AFTER: Duration = Duration::from_secs(5);
 
-/// Does the same as [`keep_connected`], once the address of a followed leader is at `index`.
+/// Waits until the routes put an announced leader's address at `index`, and then keeps that address
+/// connected.
 pub(crate) async fn keep_followed(task: TaskGuard, index: usize) {
     tokio::select! {
         biased;
@@ -47,7 +48,8 @@ pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
     let dispatcher = task.dispatcher();
     let dialer = &dispatcher.settings.dialer;
     let mut failures = 0;
-    // False after a refused hello: another would end the next connection, too, and so on.
+    // An older follower refuses a hello, which ends the connection. After that, the next session
+    // sends none until a call needs it. Otherwise the client would reconnect in a loop.
     let mut greets = true;
     loop {
         let address = dispatcher.begin_dial(index);
@@ -80,6 +82,8 @@ pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
             }
         };
         let random = (dispatcher.settings.random)();
+        // Pause until the first of these: the node is named as the leader, the full pause has
+        // passed, or the short pause has passed and the client needs the connection.
         tokio::select! {
             biased;
             () = dispatcher.closed() => return,
@@ -91,7 +95,7 @@ pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
             } => {}
         }
         if reason.is_about_credentials() {
-            // They may have been replaced during the pause.
+            // The credentials may have been replaced during the pause.
             dialer.reload();
         }
         failures = failures.saturating_add(1);

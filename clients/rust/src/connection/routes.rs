@@ -1,35 +1,38 @@
-//! Chooses the connection for the next request. Plain data: events in, a choice out.
+//! The routes: what the client knows about who leads, and so the choice of a session for the next
+//! request. This is plain data: events go in, and a choice comes out.
 //!
-//! There is one connection to each configured address. The nodes of a cluster announce who leads
-//! (`L`). So the leader is normally known before anything is sent, and after a change the next
-//! request goes to the new leader over a connection that is open already. The newest announcement
-//! counts, whichever node made it. It can be wrong, as a leader that was cut off still announces
-//! itself. That costs one `M`, which is definitive.
+//! There is one connection to each configured address, and a node is named by its index. Each node
+//! of a cluster *announces* the leader that it knows. So the leader is normally known before
+//! anything is sent, and after a change the next request goes to the new leader over a connection
+//! that is already open. The newest announcement counts, whichever node made it. It can be wrong,
+//! because a leader that was cut off still announces itself. That costs one refusal, which is
+//! definitive.
 //!
-//! Fault answered: calls that wait for ever although a connected leader would serve them. A node
-//! announces a leader only once. So a wrong announcement that comes later must not erase the
-//! others, and a right one may be missing (a node does not announce a change that it saw undone at
-//! once). Therefore:
+//! Handles: calls that wait for ever although a connected leader would serve them. A node announces
+//! a leader only once. So a later, wrong announcement must not erase the others. And a correct one
+//! may be missing, because a node does not announce a change that was undone at once. Therefore:
 //!
-//! - Each connection keeps the last announcement of its node. When the leader's connection ends,
-//!   the newest of those that can still be true counts, first that of a node that announced itself.
-//! - When no leader was connected for [`LEADER_TIMEOUT`], which is longer than an election, every
-//!   connected node is tried in turn, whatever was announced.
-//! - A node that refused a request counts as the leader again only when it announces itself. It
-//!   does so only once it can serve. So each node is asked in vain at most once before the others
+//! - Each connection keeps its node's last announcement. When the leader's connection ends, the
+//!   newest announcement that can still be true counts. A node that announced itself takes
+//!   priority.
+//! - When no leader has been connected for [`LEADER_TIMEOUT`], which is longer than an election,
+//!   every connected node is tried in turn, whatever was announced.
+//! - A node that refused a request counts as the leader again only when it announces itself, which
+//!   it does only once it can serve. So each node is tried in vain at most once before the others
 //!   are.
 //!
-//! A call that no leader takes gets only definitive refusals, so it can go on. A property test
-//! checks the bound on the time that this takes, against random announcements, connections and
-//! refusals.
+//! A call that no leader accepts gets only definitive refusals, so it can safely continue. A
+//! property test checks the bound on the time that this takes, against random announcements,
+//! connections and refusals.
 //!
-//! If no node announces a leader at a configured address (in single mode, or if the nodes know each
-//! other by other addresses), any connection is tried, after a short pause in which its node could
-//! have announced one. Those that still name a former leader are left out: see [`outdated`].
+//! Sometimes no node announces a leader at a configured address. The server may be in single mode,
+//! or the client may list the nodes under *aliases*: other addresses than those that the nodes
+//! announce. Any connection is then tried, after a short pause in which its node could have
+//! announced a leader. Connections that still name a former leader are skipped: see [`outdated`].
 //!
-//! An address that is not configured is dialled only by a client that follows leaders. It counts as
-//! unlisted until it is connected; its node then announces itself. So an address that the client
-//! can't reach delays no call.
+//! An announced address that is not configured is *unlisted*. Only a client that *follows* leaders
+//! dials it. The address counts as unlisted until it is connected, and its node then announces
+//! itself. So an address that the client can't reach delays no call.
 
 mod outdated;
 
@@ -46,17 +49,17 @@ use crate::{Error, Obstacle};
 /// The time that a new connection has for an announcement before its node is tried without one.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// The same in a cluster, whose nodes announce a leader as soon as they know one. It is longer than
-/// an election.
+/// The time without a connected leader after which a cluster's nodes are tried in turn. They
+/// announce a leader as soon as they know one, and this is longer than an election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A message to a session.
 pub(crate) enum SessionMessage {
-    /// Carry this call.
+    /// Send this call.
     Call(Call),
     /// The caller of this acquire is gone.
     Cancel(Owner),
-    /// Another node leads now.
+    /// Another node leads now, so pass on the calls that can move.
     Superseded,
     /// This node still names a former leader, perhaps because the connection is dead.
     Outdated,
@@ -78,9 +81,10 @@ pub(crate) type SessionSender = UnboundedSender<SessionMessage>;
 struct KnownNode {
     address: String,
     connection: NodeConnection,
-    /// True if it refused a request and has neither announced itself nor served since.
+    /// True if the node refused a request and has neither announced itself nor served since.
     refused: bool,
-    /// True from the choice of the address or the start of a dial to the end of that connection.
+    /// True from the choice of the address, or the start of a dial, to the end of that connection.
+    /// Until then a followed address must not be replaced by another.
     is_in_use: bool,
 }
 
@@ -95,12 +99,14 @@ enum NodeConnection {
 #[derive(Clone)]
 struct ConnectedNode {
     session: SessionSender,
+    /// The time at which the connection was made.
     since: Instant,
     announced: Announcement,
-    /// The address in its last `L`.
+    /// The address in the node's last announcement.
     named: Option<String>,
+    /// True if the node still names a former leader. See [`outdated`].
     is_outdated: bool,
-    /// True once the lock table has answered. A session reports that only once.
+    /// True once the node's lock table has replied. A session reports that only once.
     has_served: bool,
 }
 
@@ -118,12 +124,12 @@ enum Announcement {
     },
 }
 
-/// The way of a call.
+/// The choice of a session for a call.
 pub(crate) enum Route<'a> {
     Session(&'a SessionSender),
-    /// There is none yet. Ask again when something happens, or at this time.
+    /// There is no session yet. Try again after the next event, or at this time.
     Wait(Option<Instant>),
-    /// There is none, for this reason, and waiting does not help.
+    /// There is no session, for this reason, and waiting does not help.
     Unavailable(DisconnectReason),
 }
 
@@ -132,23 +138,27 @@ pub(crate) enum Route<'a> {
 pub(crate) struct Routes {
     /// The configured nodes, then the followed ones.
     nodes: Vec<KnownNode>,
+    /// The number of configured nodes, and so the index of the first followed one.
     configured: usize,
     followed_max: usize,
     /// The node that counts as the leader, connected or not.
     leader: Option<usize>,
-    /// The node that answered last, if no connected node counts as the leader.
+    /// The node whose lock table replied last, if no connected node counts as the leader. This is
+    /// how a single server, or a leader under an alias, is found.
     served: Option<usize>,
-    /// The time since which neither of these two is connected.
+    /// The time since which neither `leader` nor `served` has been connected.
     leaderless_since: Option<Instant>,
-    /// When a call first found no leader after connections became outdated. Their timeout starts no
-    /// earlier, or a client that was idle would begin with the silent node.
+    /// The time at which a call first found no leader after connections became outdated. The
+    /// timeout for those connections starts no earlier. Otherwise it would have expired while the
+    /// client was idle, and the first call could go to the silent former leader.
     searching_since: Option<Instant>,
-    /// The leader's address, if a node refused a request for it, no news has come since, and it is
-    /// not configured.
+    /// The address to which a refusal redirected the client, if that is not configured, and nothing
+    /// newer is known.
     unlisted_leader: Option<String>,
     /// The newest refusal of credentials, unless a node has accepted them since.
     refusal: Option<DisconnectReason>,
-    /// True once a node has spoken of leaders.
+    /// True once a node has named a leader, or has replied that it knows none. A single server does
+    /// neither.
     is_cluster: bool,
     /// The number of announcements.
     announcements: u64,
@@ -204,7 +214,8 @@ impl Routes {
         self.nodes.iter().position(|node| node.address == address)
     }
 
-    /// Adds an announced address if there is room, or a followed one that is not in use.
+    /// Adds an announced address to the followed ones, and returns its index. If there is no room,
+    /// it replaces one that is not in use. Returns `None` if all are in use.
     fn follow(&mut self, address: &str) -> Option<usize> {
         let node = KnownNode::new(address.to_owned());
         let mut followed = self.configured..self.nodes.len();
@@ -230,7 +241,7 @@ impl Routes {
         leader.is_some_and(KnownNode::is_connected) && connected > self.configured / 2
     }
 
-    /// Returns the error of a call whose time is over before a session could take it.
+    /// Returns the error of a call whose deadline passed before a session could take it.
     pub(crate) fn unserved_error(&self) -> Error {
         if self.is_connected() {
             return Error::NoLeader;
@@ -263,7 +274,7 @@ impl Routes {
         }
     }
 
-    /// The node at `index` is connected.
+    /// Registers the new session of the node at `index`.
     pub(crate) fn connected(&mut self, index: usize, session: SessionSender, now: Instant) {
         self.nodes[index].connection = NodeConnection::Up(ConnectedNode {
             session,
@@ -276,8 +287,8 @@ impl Routes {
         self.update_leaderless(now);
     }
 
-    /// The connection to the node at `index` has ended or could not be made. The announcement on it
-    /// is void: if its node still leads, it says so on the next connection.
+    /// Handles the end of the connection to the node at `index`, or a failed dial. The node's
+    /// announcement no longer counts: if it still leads, it announces that on the next connection.
     pub(crate) fn disconnected(&mut self, index: usize, reason: DisconnectReason, now: Instant) {
         self.nodes[index].refused |= matches!(
             reason,
@@ -304,8 +315,8 @@ impl Routes {
         self.update_leaderless(now);
     }
 
-    /// The node at `from` announces that `address` leads. Returns the address's index if it is
-    /// worth dialling now.
+    /// Handles an announcement by the node at `from` that `address` leads. Returns the address's
+    /// index if it is worth dialling now.
     pub(crate) fn leader_announced(
         &mut self,
         from: usize,
@@ -316,12 +327,14 @@ impl Routes {
         self.leader_named(from, address, now)
     }
 
-    /// Handles the address in an announcement or a refusal.
+    /// Handles the leader's address in an announcement or a refusal from the node at `from`.
+    /// Returns the address's index if it is worth dialling now.
     fn leader_named(&mut self, from: usize, address: &str, now: Instant) -> Option<usize> {
         self.is_cluster = true;
         self.announcements += 1;
         let number = self.announcements;
         let known = self.index_of(address);
+        // A followed address counts only while it is connected, because it may be unreachable.
         let leader =
             known.filter(|index| *index < self.configured || self.nodes[*index].is_usable());
         if let NodeConnection::Up(connected) = &mut self.nodes[from].connection {
@@ -333,16 +346,18 @@ impl Routes {
             return known.or_else(|| self.follow(address));
         };
         self.unlisted_leader = None;
+        // Only a node's own announcement cancels its earlier refusal.
         self.nodes[leader].refused &= leader != from;
         if self.nodes[leader].refused || self.nodes[leader].is_outdated() {
-            // It announces itself as soon as it can serve.
+            // Wait until that node announces itself, which it does as soon as it can serve.
             return (!self.nodes[leader].is_connected()).then_some(leader);
         }
         self.served = None;
         if self.leader == Some(leader) {
             return None;
         }
-        // Not only the former leader: a node that was tried without an announcement has calls, too.
+        // Notify every other session, not only the former leader's: a node that was tried without
+        // an announcement may have calls too.
         for (index, node) in self.nodes.iter().enumerate() {
             if index != leader {
                 node.send(SessionMessage::Superseded);
@@ -353,14 +368,15 @@ impl Routes {
         Some(leader)
     }
 
-    /// The node at `from` refused a request because `address` leads. Returns the same as
-    /// [`Self::leader_announced`].
+    /// Handles a refusal in which the node at `from` redirects the client to `address`. Returns the
+    /// address's index if it is worth dialling now.
     pub(crate) fn moved(&mut self, from: usize, address: &str, now: Instant) -> Option<usize> {
         if self.nodes[from].address == address {
-            // It says that it leads, but its refusal proves the opposite.
+            // The node names itself as the leader, but its refusal proves the opposite.
             self.no_leader_known();
             return None;
         }
+        // `leader_named` clears this again if the client can use the address.
         self.unlisted_leader = Some(address.to_owned());
         self.leader_named(from, address, now)
     }
@@ -370,7 +386,7 @@ impl Routes {
         self.unlisted_leader.as_deref()
     }
 
-    /// A node has accepted the credentials.
+    /// Records that a node has accepted the credentials.
     pub(crate) fn credentials_accepted(&mut self) {
         self.refusal = None;
     }
@@ -408,13 +424,14 @@ impl Routes {
         matches!(tried.announced, Announcement::Unlisted) && now > tried.since + 2 * LEADER_TIMEOUT
     }
 
-    /// A node says that it knows no leader.
+    /// Records a node's reply that it knows no leader.
     pub(crate) fn no_leader_known(&mut self) {
         self.unlisted_leader = None;
         self.is_cluster = true;
     }
 
-    /// The session of the node at `index` got an answer from the lock table.
+    /// Records a reply from the lock table of the node at `index`. Unless a connected node counts
+    /// as the leader, further calls go to this node.
     pub(crate) fn served(&mut self, index: usize) {
         self.unlisted_leader = None;
         self.nodes[index].refused = false;
@@ -428,7 +445,7 @@ impl Routes {
         }
     }
 
-    /// Chooses the way of the next call.
+    /// Chooses the session for the next call.
     pub(crate) fn choose(&mut self, now: Instant) -> Route<'_> {
         let index = match self.choose_node(now) {
             Ok(index) => index,
@@ -443,7 +460,8 @@ impl Routes {
         }
     }
 
-    /// Returns the connected node to ask or, if there is none yet, the time from which on there is.
+    /// Returns the connected node that gets the next call. If there is none yet, the error is the
+    /// earliest time at which one may be tried, or `None` if no node is connected.
     fn choose_node(&mut self, now: Instant) -> Result<usize, Option<Instant>> {
         if self.nodes.len() == 1 && self.nodes[0].is_connected() {
             return Ok(0);
@@ -451,6 +469,7 @@ impl Routes {
         if let Some(index) = self.connected_leader().or(self.served) {
             return Ok(index);
         }
+        // No leader is known. Go round the connected nodes, and take the first whose time has come.
         let searching_since = *self.searching_since.get_or_insert(now);
         let mut earliest = None;
         for offset in 0..self.nodes.len() {
@@ -475,7 +494,8 @@ impl Routes {
             }
             self.next = index;
             if has_served_as_alias {
-                // If leadership has returned here, nothing else reports it. Otherwise it refuses.
+                // If leadership has returned to this node, nothing else would record that, because
+                // a session reports only its first reply. Otherwise the node refuses.
                 self.served(index);
             }
             return Ok(index);
@@ -483,12 +503,15 @@ impl Routes {
         Err(earliest)
     }
 
-    /// Returns the time from which on a connected node is tried although none is known to lead.
+    /// Returns the earliest time at which a connected node is tried, although no node is known to
+    /// lead.
     fn tried_from(&self, connected: &ConnectedNode, searching_since: Instant) -> Instant {
         let leaderless_since = self.leaderless_since.unwrap_or(connected.since);
         if connected.is_outdated {
             return leaderless_since.max(searching_since) + LEADER_TIMEOUT;
         }
+        // No usable announcement is to be expected from a single server, or from a node that names
+        // the leader by an unlisted address. So these get only the short pause.
         let is_leader_unknown = match connected.announced {
             Announcement::Nothing => !self.is_cluster,
             Announcement::Unlisted => self.leader.is_none(),
@@ -500,8 +523,8 @@ impl Routes {
         leaderless_since.max(connected.since) + LEADER_TIMEOUT
     }
 
-    /// Returns the leader by the newest announcement that can still be true. That of a node that
-    /// announced itself comes first.
+    /// Returns the leader by the newest announcement that can still be true. A node that announced
+    /// itself takes priority.
     fn announced_leader(&self) -> Option<usize> {
         let announcements = self.nodes.iter().enumerate().filter_map(|(from, node)| {
             let NodeConnection::Up(connected) = &node.connection else {
@@ -522,6 +545,7 @@ impl Routes {
             .filter(|leader| self.nodes[*leader].is_connected())
     }
 
+    /// Starts or stops counting the time without a connected leader.
     fn update_leaderless(&mut self, now: Instant) {
         if self.connected_leader().or(self.served).is_some() {
             self.leaderless_since = None;
@@ -531,7 +555,7 @@ impl Routes {
     }
 
     /// Returns the reason why no address will serve, if there is one: each was tried, none is
-    /// connected, and at least one failed in a way that waiting does not mend.
+    /// connected, and at least one failed in a way that waiting does not fix.
     fn lasting_failure(&self) -> Option<DisconnectReason> {
         let mut failure = None;
         for (index, node) in self.nodes.iter().enumerate() {
@@ -547,7 +571,7 @@ impl Routes {
                 ) => {
                     failure = failure.or(Some(reason.clone()));
                 }
-                // A reason that is not known may pass, too.
+                // Any other failure may be temporary, including one with an unknown reason.
                 NodeConnection::Down(_) => {}
             }
         }
@@ -569,6 +593,7 @@ impl KnownNode {
         matches!(self.connection, NodeConnection::Up(_))
     }
 
+    /// Returns whether the node is connected, and does not name a former leader.
     fn is_usable(&self) -> bool {
         self.is_connected() && !self.is_outdated()
     }

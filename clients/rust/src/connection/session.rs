@@ -1,19 +1,20 @@
-//! One connection: a task that reads, writes, takes messages and keeps time for its
-//! [`PendingRequests`].
+//! A *session* is one authenticated connection. Its task reads replies, takes the dispatcher's
+//! messages, runs the timers and writes requests. The state of those requests is in
+//! [`PendingRequests`], and this file does the I/O.
 //!
-//! All that has arrived is processed before anything is written, so the requests of many callers
-//! share one write. Frames are made only when the socket takes bytes, so the wait in a frame is
-//! right at the time of its sending.
+//! Everything that has arrived is processed before anything is written, so the requests of many
+//! callers share one write. Frames are encoded only when the socket accepts bytes, so the wait in a
+//! frame is correct at the time it is sent.
 //!
-//! Callers that are answered together often make their next requests within a turn of the runtime.
-//! So after several answers the task yields before it writes. The server then gets those requests
-//! at once, and pays for one log entry and one sync. No timer is involved, and a single answer
-//! causes no yield.
+//! Callers whose replies arrive together often make their next requests within one turn of the
+//! runtime. So after several replies the task yields before it writes. The server then gets those
+//! requests together, and pays for one log entry and one sync. No timer is involved, and a single
+//! reply causes no yield.
 //!
 //! Handles: *an acquire that arrives after its connection was closed.* The kernel keeps sending a
 //! closed socket's bytes for minutes. After an outage, the server would grant such an acquire when
 //! its call has long ended, and the key would stay locked for a whole lease. So while an acquire
-//! has no answer, the socket is set to reset on close, which discards those bytes. It is set in
+//! has no reply, the socket is set to reset on close, which discards those bytes. It is set in
 //! advance, because the process may exit or be killed. That is safe: no call relies on the delivery
 //! of an unanswered request. The same applies to a release by name, which could end a lock that the
 //! name has acquired again. At other times the close is orderly, since a late release is useful.
@@ -48,24 +49,26 @@ const READ_BYTES: usize = 16 * 1024;
 /// The approximate number of bytes that are written at once.
 const WRITE_BYTES: usize = 16 * 1024;
 
-/// The most messages that are taken at once.
+/// The maximum number of messages that are taken at once.
 const MESSAGES: usize = 256;
 
-/// The yields after several answers. The first caller's request ends one of them early.
+/// The number of yields after several replies. The first caller's next request wakes this task, and
+/// so ends one yield early.
 const YIELDS: usize = 2;
 
 /// The facts about an ended connection that matter for the next one.
 pub(crate) struct SessionEnd {
     pub(crate) reason: DisconnectReason,
-    /// True if the lock table ever answered on it.
+    /// True if the lock table ever replied on it.
     pub(crate) served: bool,
     /// True if the node refused the hello, as an older one does while it follows.
     pub(crate) refused_hello: bool,
 }
 
-/// Serves calls over `connection` until it ends. Then every call was answered or handed on. Unless
-/// `greets` is set, the hello is only sent when a call needs it. `generation` is that of the
-/// dialer before the dial.
+/// Serves calls over `connection` until it ends. By then every call has its result, or is back with
+/// the dispatcher. `index` is the node's index in the routes. `generation` is the dialer's
+/// generation of credentials from before the dial. Unless `greets` is set, the hello is sent only
+/// when a call needs the server's level.
 pub(crate) async fn run(
     dispatcher: Arc<Dispatcher>,
     index: usize,
@@ -110,7 +113,7 @@ pub(crate) async fn run(
         session.pending.greet(Instant::now());
     }
     session.dispatcher.connected(index, sender);
-    // If the client was closed before that, this session was not told.
+    // If the client was closed before that, this session missed the message to end.
     let reason = if session.dispatcher.is_closed() {
         DisconnectReason::Closed
     } else {
@@ -134,38 +137,44 @@ struct Session {
     output: Vec<u8>,
     /// The number of bytes of `output` that are written.
     written: usize,
+    /// True if bytes were written since the last flush. TLS may still be buffering them.
     unflushed: bool,
-    /// The number of bytes that the stream took in all.
+    /// The total number of bytes that the stream has accepted. A frame beyond that was not sent.
     bytes_taken: u64,
     /// The socket's current setting, so that only a change costs a system call.
     resets_on_close: bool,
     timer: Pin<Box<Sleep>>,
-    /// The time at which `timer` ends: not after the next tick, but perhaps before it.
+    /// The time for which `timer` is set. It may be earlier than the next tick, but never later.
     timer_set_to: Option<Instant>,
     /// True once a reply has shown that the auth token was accepted.
     accepted: bool,
-    /// True once the lock table has answered.
+    /// True once the node's lock table has replied.
     served: bool,
     /// True once the client is being closed.
     closing: bool,
-    /// True once this end has said that it sends nothing more.
+    /// True once the sending half of the connection is shut down. See [`Self::half_close`].
     is_half_closed: bool,
 }
 
 impl Session {
+    /// Runs the session until it ends, and returns the reason. The loop comes round only after
+    /// several replies have arrived together. Everything else happens inside
+    /// [`Self::poll_answers`].
     async fn serve(&mut self) -> Result<Infallible, DisconnectReason> {
         loop {
             poll_fn(|cx| self.poll_answers(cx)).await?;
             for _ in 0..YIELDS {
                 yield_now().await;
             }
-            // A read comes first, as always: a caller may have kept the thread past the deadline
-            // of a call whose answer is there. It causes no yield, or nothing might be written.
+            // Read before the timers run: a caller may have blocked the thread past the deadline of
+            // a call whose reply has arrived. Do not yield again after this read, or a steady
+            // stream of replies would prevent every write.
             poll_fn(|cx| Poll::Ready(self.read(cx).and_then(|_| self.advance(cx)))).await?;
         }
     }
 
-    /// Does all that can be done now. Ready, without a write, once several answers came together.
+    /// Reads, and then does all other work that is possible now. If several replies were read,
+    /// returns `Ready` before that work instead, so that their callers can run first.
     fn poll_answers(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), DisconnectReason>> {
         if self.read(cx)? > 1 {
             return Poll::Ready(Ok(()));
@@ -174,7 +183,8 @@ impl Session {
         Poll::Pending
     }
 
-    /// Takes messages, keeps time and writes. Afterwards each of these has the task's waker.
+    /// Takes messages, applies deadlines and writes. Afterwards the channel, the timer and the
+    /// socket each wake the task when there is more to do.
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
         self.take_messages(cx)?;
         loop {
@@ -182,8 +192,9 @@ impl Session {
             self.pending.tick(now)?;
             if self.pending.take_unanswered_keep_alive() && self.dispatcher.is_outdated(self.index)
             {
-                // Not `Dead`, which would replace the other idle connections too. They work, and a
-                // name server may have failed with the leader.
+                // Not `Dead`, which would replace the other idle connections too. Those still work,
+                // and might not be replaceable: the name server may have failed together with the
+                // leader.
                 return Err(DisconnectReason::Lost);
             }
             self.write(cx, now)?;
@@ -194,12 +205,12 @@ impl Session {
         Ok(())
     }
 
-    /// Takes all replies that have arrived. Returns their number.
+    /// Reads and handles all replies that have arrived. Returns their number.
     fn read(&mut self, cx: &mut Context<'_>) -> Result<usize, DisconnectReason> {
         let mut replies = 0;
         loop {
             if self.filled == self.input.len() {
-                // No incomplete reply is that long.
+                // Grow the buffer to the maximum size of a reply, so that any reply fits.
                 self.input.resize(ATTRIBUTES_BYTES_MAX + REPLY_BYTES_MAX, 0);
             }
             let mut buf = ReadBuf::new(&mut self.input[self.filled..]);
@@ -229,6 +240,7 @@ impl Session {
         }
     }
 
+    /// Handles the complete replies in the input buffer, and keeps the rest. Returns their number.
     fn decode(&mut self) -> Result<usize, DisconnectReason> {
         let (mut start, mut replies) = (0, 0);
         let now = Instant::now();
@@ -259,7 +271,9 @@ impl Session {
         Ok(replies)
     }
 
+    /// Passes a reply to its request, and reports to the dispatcher what it shows about the node.
     fn take_reply(&mut self, reply: Envelope<Reply>, now: Instant) -> Result<(), DisconnectReason> {
+        // A server does not confirm a correct auth token, so any other reply counts as acceptance.
         if !self.accepted && reply.message != Reply::Error(Reason::AuthFailed) {
             self.accepted = true;
             self.dispatcher.credentials_accepted();
@@ -271,6 +285,8 @@ impl Session {
         }
         match self.pending.reply(reply, now)? {
             NodeNews::Leader(address) => {
+                // The node may have announced itself, even if the client knows it by another
+                // address.
                 if !self.dispatcher.is_other_node(self.index, &address) {
                     self.pending.may_lead();
                 }
@@ -285,6 +301,7 @@ impl Session {
         Ok(())
     }
 
+    /// Handles all messages from the dispatcher. Returns an error if one ends the session.
     fn take_messages(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
         let mut is_suspect = false;
         while let Poll::Ready(1..) = self.messages.poll_recv_many(cx, &mut self.taken, MESSAGES) {
@@ -292,6 +309,8 @@ impl Session {
             for message in self.taken.drain(..) {
                 match message {
                     SessionMessage::Call(mut call) => {
+                        // While no leader is known, only a reply can show that this node leads. So
+                        // a watch must not send a long poll.
                         if !self.served && !self.dispatcher.has_leader() {
                             contact::make_poll_immediate(&mut call);
                         }
@@ -317,16 +336,18 @@ impl Session {
                 }
             }
         }
-        // Only now, so that the calls in the same batch of messages are not dropped.
+        // Decide only after all messages, because a call among them means that the session is no
+        // longer idle.
         match is_suspect && self.pending.is_idle() {
             true => Err(DisconnectReason::Lost),
             false => Ok(()),
         }
     }
 
+    /// Encodes and writes requests for as long as the socket accepts bytes.
     fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), DisconnectReason> {
         if self.is_half_closed {
-            // What is asked now goes to the next connection.
+            // Later requests stay unsent, and move to the next connection when this one ends.
             return Ok(());
         }
         loop {
@@ -361,10 +382,10 @@ impl Session {
         self.half_close(cx)
     }
 
-    /// Tells the server, when the client is being closed and nothing but acquires without a caller
-    /// is left, that no more will come. The server then drops those that queue, and closes the
-    /// connection once it has said what became of the others. So a caller that gives up knows
-    /// after one round trip that no grant is left behind.
+    /// Shuts down the sending half of the connection, if the client is closing and only abandoned
+    /// acquires are left. The server then drops those that are queued, replies to the others, and
+    /// closes the connection. So after one round trip, the client knows that it leaves no grant
+    /// behind.
     fn half_close(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
         if self.closing && !self.unflushed && self.pending.has_only_abandoned() {
             match Pin::new(&mut self.stream).poll_shutdown(cx) {
@@ -393,7 +414,8 @@ impl Session {
         true
     }
 
-    /// Tells the dispatcher, so that it sends no more calls here, and hands on those that are left.
+    /// Reports the end to the dispatcher, so that it sends no more calls here. Then submits again
+    /// the calls that can move, including those that are still in the channel.
     fn end(mut self, reason: DisconnectReason, generation: u64) -> SessionEnd {
         if reason == DisconnectReason::Dead {
             logging::warn!(

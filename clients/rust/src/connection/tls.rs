@@ -83,7 +83,7 @@ impl Tls {
         Self::from_pem(std::fs::read(path).map_err(Error::Io)?)
     }
 
-    /// Does the same as [`Tls::from_pem_file`], with an error that names the file.
+    /// Reads a PEM file as [`Tls::from_pem_file`] does, with an error that names the file.
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         Self::from_pem_file(path).map_err(|error| format!("{path:?}: {error}"))
     }
@@ -139,8 +139,9 @@ fn provider() -> Result<Arc<CryptoProvider>, Error> {
     }
 }
 
-/// The parser skips a section whose marker does not start its line, which is the case after a BOM,
-/// in indented text, and where two files were joined without a newline.
+/// Returns the PEM text with each `BEGIN` marker at the start of a line. The parser skips a section
+/// whose marker is not, as after a byte order mark, in indented text, and where two files were
+/// joined without a newline.
 fn markers_on_own_lines(pem: &[u8]) -> String {
     // The text between the sections may be in any encoding.
     let text = input::decode(pem).unwrap_or_else(|| String::from_utf8_lossy(pem).into());

@@ -1,21 +1,28 @@
 //! The lease of a ticket: how much is left, how renewals extend it, and why it was lost.
 //!
-//! Fault answered: a holder that was told to stop and then finds its lock valid again, because a
-//! late renewal arrived. Every reading and every extension first checks, under one lock, whether
-//! the lease has been lost, and a loss is permanent. No task or connection is needed to notice it.
+//! The *deadline* is the end of the lease on the client's clock. The *lost signal* tells the work
+//! to stop, and comes one *notice* before the deadline (the other libraries call that the margin).
+//! With a lease of 30 s and a notice of 10 s, the lease is lost 20 s after the last renewal was
+//! sent.
 //!
-//! Handles: a holder that learns of the loss when the next one has already begun. The lease counts
-//! as lost a [notice](LossPolicy::Notice) before its deadline, which is the holder's time to stop.
-//! A maximum hold is no failure, so its signal also waits for the holder's first work budget. So
-//! does any signal of a block, whose caller has declared that the work may take that long.
+//! Handles: a holder that got the lost signal and then finds its lock valid again, because a late
+//! renewal arrived. Every read and every extension first checks, under one mutex, whether the lease
+//! has been lost, and a loss is permanent. No task or connection is needed to notice it.
 //!
-//! Handles: a healthy holder that stalls, and loses a lock that it could still renew. A default
-//! notice is meant for an outage, so it applies only once a renewal has gone unanswered. That time
-//! is counted in ticks, so a stall counts as one. The deadline itself always applies.
+//! Handles: a holder that learns of the loss when the next holder has already begun. The
+//! [notice](LossPolicy::Notice) is its time to stop. Reaching a maximum hold is no failure, so that
+//! signal also waits until the holder has had one work budget. So does the signal for failed
+//! renewals in a *block*, the closure of `run`, whose caller has declared that the work may take
+//! that long.
 //!
-//! Handles: work that blocks the thread of its renewals, and checks the lease between its steps.
-//! No renewal is ever tried for it, so a [check](HeldLease::check) applies the default notice at
-//! once. Otherwise the work would begin a step that outlasts the lease.
+//! Handles: a healthy holder that stalls, and loses a lock that it could still renew. A job or an
+//! election without a work budget has a *default notice*, which is meant for an outage. So it
+//! applies only once a renewal has been tried without success. That time is counted in ticks, so a
+//! stall counts as one tick. The deadline itself always applies.
+//!
+//! Handles: work that blocks the thread of its renewals, and checks the lease between its steps. No
+//! renewal is ever tried for it, so a [check](HeldLease::check) applies the default notice at once.
+//! Otherwise the work would begin a step that outlasts the lease.
 
 use std::fmt;
 use std::pin::pin;
@@ -34,8 +41,8 @@ use crate::connection::dispatcher::Dispatcher;
 use crate::connection::holdings::Holding;
 use crate::logging;
 
-/// The interval at which a waiting future reads the clock. Its timer stops while the machine
-/// sleeps, the clock does not.
+/// The interval at which a waiting future reads the clock. A timer stops while the machine sleeps,
+/// but the lease's clock does not.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The ticks for which a renewal must have been due before a default notice applies.
@@ -71,15 +78,17 @@ impl fmt::Display for Loss {
 /// The moment at which the client's own clock makes a lease count as lost.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LossPolicy {
-    /// When no more than this is left.
+    /// The lease is lost when no more than this is left of it.
     Notice(Duration),
-    /// The same, but only once a renewal has been tried for [`TRY_TICKS`].
+    /// The lease is lost when no more than this is left, and a renewal has been tried for
+    /// [`TRY_TICKS`]. In any case it is lost at its deadline.
     DefaultNotice(Duration),
-    /// Only at the maximum hold. Otherwise it takes a refusal.
+    /// The lease is lost only at the maximum hold, or when the server refuses a renewal.
     UntilRefused,
 }
 
 impl LossPolicy {
+    /// Returns the time between the lost signal and the deadline.
     pub(crate) fn notice(self) -> Duration {
         match self {
             Self::Notice(notice) | Self::DefaultNotice(notice) => notice,
@@ -102,6 +111,7 @@ struct LeaseState {
     /// The time at which this state was locked. One reading serves for all that follows, because
     /// reading the clocks is the largest cost of a short block.
     now: ClockReading,
+    /// The lease as it was granted or last renewed.
     validity: LeaseValidity,
     /// The caller's maximum hold.
     max_hold: Option<LeaseValidity>,
@@ -114,27 +124,33 @@ struct LeaseState {
     tried_ticks: u32,
     /// True if a renewal was started, and none has succeeded since.
     has_unanswered_renewal: bool,
-    /// True if the server will not extend the lease any further.
+    /// True once a renewal was shorter than requested: the identity's maximum hold is reached.
     is_capped: bool,
     /// True if the lease is renewed automatically.
     is_renewing: bool,
-    /// True if the holder has asked for a renewal itself, before any loss.
+    /// True if the holder has called `renew` itself, before any loss. It affects only the log.
     is_renewed_by_hand: bool,
-    /// True if a job runs under it, so that it is still renewed after the client was closed.
+    /// True if a job runs under the lease, so that the lease is still renewed after the client was
+    /// closed.
     has_running_job: bool,
-    /// True if a release fires the lost signal.
+    /// True if a release fires the lost signal, as when an elected leader resigns.
     signals_release: bool,
+    /// The number of renewals that have succeeded.
     renewals: u64,
     loss: Option<Loss>,
-    /// `None` once the lease is lost or its ticket is gone.
+    /// The lease's entry among the client's held keys. `None` once the lease is lost or its ticket
+    /// is gone.
     holding: Option<Holding>,
 }
 
 impl LeaseState {
+    /// Returns the time that is left of `span`.
     fn left(&self, span: LeaseValidity) -> Duration {
         span.remaining_at(self.now)
     }
 
+    /// Returns the time until the deadline or the maximum hold, whichever is first. It is zero
+    /// after a loss.
     fn remaining(&self) -> Duration {
         let remaining = self.left(self.validity);
         match (self.loss, self.max_hold) {
@@ -150,7 +166,9 @@ impl LeaseState {
             LossPolicy::DefaultNotice(_) if self.awaits_renewal_try() => self.remaining(),
             LossPolicy::Notice(notice) | LossPolicy::DefaultNotice(notice) => {
                 let remaining = self.remaining();
-                // At a maximum hold nothing has failed, so work within its budget may finish.
+                // A block keeps its first budget. So does any holder at a maximum hold, where
+                // nothing has failed. The signal then waits for the budget, but never past the
+                // deadline.
                 let budget = self
                     .budget
                     .filter(|_| self.keeps_budget || self.reaches_max_hold());
@@ -166,10 +184,12 @@ impl LeaseState {
         }
     }
 
+    /// Returns whether a renewal could still help, and has not yet been tried for [`TRY_TICKS`].
     fn awaits_renewal_try(&self) -> bool {
         self.tried_ticks < TRY_TICKS && !self.reaches_max_hold()
     }
 
+    /// Returns whether the default notice has begun, and only waits for a renewal to be tried.
     fn is_in_doubt(&self) -> bool {
         matches!(self.policy, LossPolicy::DefaultNotice(notice) if self.remaining() <= notice)
             && self.awaits_renewal_try()
@@ -184,7 +204,8 @@ impl LeaseState {
         }
     }
 
-    /// Returns whether a renewal would add nothing.
+    /// Returns whether the lease already lasts until the caller's or the identity's maximum hold,
+    /// so that a renewal would add nothing.
     fn reaches_max_hold(&self) -> bool {
         self.is_capped
             || self
@@ -194,7 +215,8 @@ impl LeaseState {
 }
 
 impl HeldLease {
-    /// Takes the lease of a grant that the current task or thread has acquired with `limit`.
+    /// Starts to track the lease of a grant that the current task or thread has acquired with
+    /// `limit`.
     pub(crate) fn new(grant: &Grant, limit: Limit, dispatcher: Arc<Dispatcher>) -> Self {
         Self {
             state: Mutex::new(LeaseState {
@@ -237,7 +259,8 @@ impl HeldLease {
         self.state().loss
     }
 
-    /// Answers the holder's own question, which does not wait for a renewal's try.
+    /// Returns the loss, if any, to a holder that checks its lock. Unlike [`loss`](Self::loss),
+    /// this applies a default notice at once, without waiting for a renewal to be tried.
     pub(crate) fn check(&self) -> Option<Loss> {
         let mut state = self.state();
         if state.loss.is_none() && state.is_in_doubt() {
@@ -269,12 +292,13 @@ impl HeldLease {
         matches!(self.lock().policy, LossPolicy::DefaultNotice(_))
     }
 
-    /// Returns whether the lease is within its default notice, and a renewal will decide its fate.
+    /// Returns whether the default notice has begun, and a renewal will decide whether the lease is
+    /// lost.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.state().is_in_doubt()
     }
 
-    /// Counts the ticks in which a renewal was due, unless the ticket is gone.
+    /// Adds `ticks` to the time for which a renewal has been due, unless the ticket is gone.
     pub(super) fn add_tried_ticks(&self, ticks: u32) {
         self.change(|state| {
             if state.holding.is_some() {
@@ -283,7 +307,8 @@ impl HeldLease {
         });
     }
 
-    /// Sets the policy of a holder whose work `budget` begins now.
+    /// Sets the policy of a holder whose work `budget` begins now. With `keeps_budget`, a failed
+    /// renewal does not bring the lost signal within that budget.
     pub(crate) fn set_policy(&self, policy: LossPolicy, budget: Duration, keeps_budget: bool) {
         self.change(|state| {
             (state.policy, state.keeps_budget) = (policy, keeps_budget);
@@ -291,6 +316,7 @@ impl HeldLease {
         });
     }
 
+    /// Records that a renewal is being tried, so that the log of a loss can name what blocked it.
     pub(super) fn begin_renewal(&self) {
         self.lock().has_unanswered_renewal = true;
     }
@@ -312,7 +338,7 @@ impl HeldLease {
     }
 
     /// Notes that the ticket is released, dropped or detached. Returns whether it was lost before.
-    /// The lease still runs out for those that wait for its end, but that is no loss to log.
+    /// A future that waits for the loss still ends when the lease expires, but nothing is logged.
     pub(crate) fn retire(&self) -> bool {
         let mut state = self.state();
         if let Some(holding) = state.holding.take() {
@@ -338,7 +364,8 @@ impl HeldLease {
         self.change(|state| state.max_hold = Some(state.starting_now(length)));
     }
 
-    /// Returns the lease to ask for: `full`, or less if the maximum hold ends before that.
+    /// Returns the lease for the next renewal to request: `full`, or less if the maximum hold ends
+    /// before that.
     pub(crate) fn next_lease(&self, full: Lease) -> Lease {
         let hold = self.state().max_hold;
         let seconds = hold.and_then(|hold| u8::try_from(whole_seconds(hold.remaining())?).ok());
@@ -346,10 +373,13 @@ impl HeldLease {
         shorter.map_or(full, |shorter| shorter.min(full))
     }
 
-    /// Takes the server's answer to a renewal of `asked`.
+    /// Applies a successful renewal, which requested the lease `asked`. It has no effect after a
+    /// loss.
     pub(crate) fn extend(&self, renewed: LeaseValidity, asked: Lease) {
         self.change(|state| {
             state.is_capped |= renewed.length < Duration::from_nanos(asked.nanos());
+            // A renewal never shortens a lease, even if it asked for less or its reply was
+            // overtaken.
             if renewed.outlasts(&state.validity) {
                 state.validity = renewed;
             }
@@ -359,19 +389,20 @@ impl HeldLease {
         });
     }
 
-    /// Takes the server's refusal of a renewal.
+    /// Records the loss, because the server has refused a renewal.
     pub(crate) fn renewal_refused(&self) {
         self.change(|state| self.lose(state, Loss::Refused));
     }
 
-    /// Returns when the lease is lost, or at once if no timer is left.
+    /// Waits until the lease is lost. Returns at once if no runtime is left to run a timer. `home`
+    /// is the client's runtime.
     pub(crate) async fn lost(&self, home: &Handle) -> Loss {
         self.wait(home, LeaseState::until_loss).await;
         self.loss().unwrap_or(Loss::Expired)
     }
 
-    /// Returns true when no more than `rest` is left and a renewal would help, or false when the
-    /// lease is lost.
+    /// Waits until no more than `rest` is left and a renewal would help, and returns true. Returns
+    /// false if the lease is lost first.
     pub(crate) async fn renewal_due(&self, rest: Duration, home: &Handle) -> bool {
         self.wait(home, |state| match state.reaches_max_hold() {
             true => state.until_loss(),
@@ -383,7 +414,7 @@ impl HeldLease {
         self.loss().is_none()
     }
 
-    /// Returns when there have been more than `renewals` renewals.
+    /// Waits until there have been more than `renewals` renewals.
     pub(crate) async fn renewed_after(&self, renewals: u64) {
         loop {
             let changed = self.changed.notified();
@@ -394,10 +425,11 @@ impl HeldLease {
         }
     }
 
-    /// Returns when `left` is zero.
+    /// Waits until `left` returns zero. It is evaluated after each change, and at least every
+    /// second.
     async fn wait(&self, home: &Handle, left: impl Fn(&LeaseState) -> Duration) {
         loop {
-            // Made before the state is read, so that no change is missed.
+            // Subscribe before the state is read, so that no change is missed.
             let changed = pin!(self.changed.notified());
             let left = left(&self.state());
             if left.is_zero() {
@@ -415,7 +447,7 @@ impl HeldLease {
         }
     }
 
-    /// Changes a lease that is not lost.
+    /// Applies `change` and wakes the waiting futures, unless the lease is lost.
     fn change(&self, change: impl FnOnce(&mut LeaseState)) {
         let mut state = self.state();
         if state.loss.is_none() {
@@ -454,7 +486,8 @@ impl HeldLease {
             let obstacle = self.dispatcher.obstacle();
             let obstacle = obstacle.filter(|_| state.has_unanswered_renewal);
             let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));
-            // A holder that renews by hand wants to lose its lock when it stalls.
+            // Suggest `.renew()` only to a holder that never renewed. One that renews by hand wants
+            // to lose its lock when it stalls.
             let is_renewed = state.is_renewing || state.is_renewed_by_hand;
             let advice = match loss == Loss::Expired && !is_renewed {
                 true if !self.is_renewable => " (an old server cannot renew it)",

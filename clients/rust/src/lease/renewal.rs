@@ -1,7 +1,8 @@
 //! Renewing a grant: once, or automatically for as long as its ticket lives.
 //!
-//! Only a `k` extends a lease, and the extension counts from before its request was written. So a
-//! task that is late or stuck can lose a lock, but can never make it look longer than it is.
+//! Only the server's reply extends a lease, and the extension counts from before the request was
+//! written. So a task that is late or stuck can lose a lock, but can never make it look longer than
+//! it is.
 //!
 //! An exclusive ticket that renews automatically also watches its key, to learn of a forced release
 //! at once. The watch is only a hint: when the token is missing, a renewal decides. Shared tickets
@@ -31,7 +32,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The age at which a ticket starts to watch its key. Most tickets are released before that.
 const WATCH_AFTER: Duration = Duration::from_secs(1);
 
-/// A grant with all that a renewal names.
+/// The fields of a grant that a renewal needs.
 #[derive(Clone)]
 pub(crate) struct RenewableGrant {
     pub(crate) key: Key,
@@ -41,8 +42,9 @@ pub(crate) struct RenewableGrant {
 }
 
 impl RenewableGrant {
-    /// Sends one renewal, to whichever node leads, and returns what the server promises. `notice`
-    /// is the part of the lease that comes after the lost signal.
+    /// Sends one renewal, to whichever node leads, and returns the new lease. `notice` is the part
+    /// of the lease that comes after the lost signal. If no renewal succeeds for a third of the
+    /// time until that signal, the session replaces its connection.
     pub(crate) async fn request(
         &self,
         dispatcher: &Dispatcher,
@@ -65,7 +67,8 @@ impl RenewableGrant {
         dispatcher.receive(answer, deadline).await
     }
 
-    /// Renews `held` and returns the time that is left of it.
+    /// Renews `held` once, and returns the time that is left of it. A refusal is recorded as a
+    /// loss.
     pub(crate) async fn renew(
         &self,
         dispatcher: &Dispatcher,
@@ -93,6 +96,7 @@ impl RenewableGrant {
                 return Err(error);
             }
         }
+        // The lease may have been lost while the renewal was in flight, and a loss is permanent.
         let remaining = Some(held.remaining()).filter(|remaining| !remaining.is_zero());
         remaining.ok_or(Error::LockLost)
     }
@@ -102,7 +106,8 @@ impl RenewableGrant {
 pub(crate) struct Renewer(AbortHandle);
 
 impl Renewer {
-    /// Starts to renew `held` at this `interval`.
+    /// Starts to renew `held` at this `interval`. The task of an exclusive lock also watches its
+    /// key.
     pub(crate) fn spawn(
         dispatcher: Arc<Dispatcher>,
         grant: RenewableGrant,
@@ -119,7 +124,8 @@ impl Renewer {
                     None => pending().await,
                 }
             };
-            // Boxed, because each block spawns this task, and a large one is slow to spawn.
+            // The futures are boxed, because every call of `run` spawns this task, and a large task
+            // is slow to spawn.
             tokio::select! {
                 biased;
                 () = counted => {}
@@ -137,13 +143,15 @@ impl Drop for Renewer {
     }
 }
 
-/// Counts the time for which the renewal of a lease with a default notice has been tried.
+/// Counts the ticks for which a renewal has been due without success. A default notice applies only
+/// after [`TRY_TICKS`] of them, so a process that wakes from a stall can still renew.
 struct Tries(Arc<HeldLease>);
 
 impl Tries {
-    /// Returns when the lease is lost. A try lasts for half an interval, and the notice begins two
-    /// intervals after a renewal is due. So the count delays no signal unless the process stalls.
-    /// Then it takes at most half of the time that is left, and the holder has the rest to stop.
+    /// Counts until the lease is lost. All ticks together last half an `interval`, and the notice
+    /// begins two intervals after a renewal is due. So the count delays no signal unless the
+    /// process stalls. After a stall it takes at most half of the time that is left, and the holder
+    /// has the rest to stop.
     async fn count(&self, dispatcher: &Dispatcher, lease: Lease, interval: Duration) {
         let rest = Duration::from_nanos(lease.nanos()).saturating_sub(interval);
         while self.0.renewal_due(rest, &dispatcher.settings.runtime).await {
@@ -157,7 +165,8 @@ impl Tries {
 }
 
 impl Drop for Tries {
-    /// No renewal will follow, because the client is closed or its runtime has ended.
+    /// Lets the default notice apply. No renewal will follow, because the client is closed or its
+    /// runtime has ended.
     fn drop(&mut self) {
         self.0.add_tried_ticks(TRY_TICKS);
     }
@@ -179,9 +188,10 @@ async fn keep_renewed(
     let lease = Duration::from_nanos(grant.lease.nanos());
     let rest = lease.saturating_sub(interval);
     while held.renewal_due(rest, &dispatcher.settings.runtime).await {
-        // Boxed, because only a few of many tickets get this far.
+        // Boxed, because most tickets are released before they get this far.
         match Box::pin(grant.renew(dispatcher, held, held.until_loss().min(lease))).await {
             Ok(_) => {}
+            // A closing client still renews the lock of a running job.
             Err(Error::Closed) if dispatcher.is_closed() || !held.has_running_job() => return,
             Err(error) => {
                 logging::debug!(key = ?grant.key, %error, "renewal failed");
@@ -196,7 +206,7 @@ async fn keep_renewed(
 async fn watch_for_release(dispatcher: &Dispatcher, grant: &RenewableGrant, held: &HeldLease) {
     sleep(WATCH_AFTER).await;
     if let Some(permit) = dispatcher.limits.admit_ticket_watch().await {
-        // Boxed, because only a few of many tickets get this far.
+        // Boxed, because most tickets are released before they get this far.
         Box::pin(async {
             let mut poller = KeyPoller::of_ticket(grant.key.clone(), permit);
             while let Ok(holders) = poller.next(dispatcher, None).await {

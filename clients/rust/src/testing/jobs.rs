@@ -11,6 +11,7 @@ const REMEMBER_SECONDS: u64 = 300;
 /// The schedules that a real server accepts in place of five fields.
 const MACROS: &str = "@hourly, @daily, @midnight, @weekly, @monthly, @yearly, @annually";
 
+/// The state of one job across its runs.
 #[derive(Default)]
 pub(super) struct Job {
     /// The id, runner and number of the latest attempt, if that has left no record.
@@ -19,10 +20,12 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Returns the attributes for a caller that is to work. A record may have `counted` it.
+    /// Counts an attempt, and returns the attributes for the caller that is to work. `counted` is
+    /// the attempt's number if the run's record counts them, as it does under a limit on attempts.
     pub(super) fn begin(&mut self, run: &Run, counted: Option<u16>) -> Attributes {
         let id = run.key.id();
         let earlier = self.unrecorded.take().filter(|(other, ..)| other == id);
+        // A begin that is repeated under the same claim is still the same attempt.
         let attempt = counted.unwrap_or(match earlier {
             Some((_, claim, attempt)) => attempt.saturating_add((claim != run.claim).into()),
             None => 1,
@@ -61,8 +64,9 @@ pub(super) fn schedule_refusal(question: &Attributes) -> Option<Attributes> {
     }
 }
 
-/// Names the run of `* * * * *`, if the attributes ask for that of any schedule. The tick is made
-/// up, so an early call is not told to sleep until it: that would only slow tests down.
+/// If the request has a schedule, returns the attributes that name its run. Every schedule is
+/// treated as `* * * * *`. The tick is made up, so an early call is not told to sleep until it:
+/// that would only slow tests down.
 pub(super) fn name_run(question: &Attributes) -> Option<Attributes> {
     question.get(name::SCHEDULE)?;
     let minute = |name| Some((question.parse::<u64>(name)? + EARLY_SECONDS) / 60);

@@ -127,6 +127,8 @@ impl Server {
             .pop_front()
     }
 
+    /// Applies `change` to the table. Brings the table up to date before and after that, and wakes
+    /// the connections, because the next deadline may have moved.
     fn change<T>(&self, change: impl FnOnce(&mut LockTable) -> T) -> T {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
         table.advance(Instant::now());
@@ -136,6 +138,8 @@ impl Server {
         result
     }
 
+    /// Serves one connection: a handshake that accepts any token, and then requests, replies and
+    /// the table's timers.
     async fn serve(self, mut stream: DuplexStream) -> io::Result<()> {
         let challenge = Nonce::from_random([0; NONCE_RANDOM_BYTES]).challenge();
         stream.write_all(&challenge).await?;
@@ -160,6 +164,7 @@ impl Server {
             }
             while let Decode::Complete(request, length) = decode_request(&input, Level::Four) {
                 input.drain(..length);
+                // An injected fault applies to an acquire, or to the conversion of a sticky lock.
                 let acquire = match &request.message {
                     Request::Claim(acquire) => Some((acquire.owner, &acquire.key)),
                     Request::Stick(stick) => match StickForm::of(stick.short) {

@@ -1,4 +1,9 @@
 //! The locks of the server in memory. It favours being short over being fast.
+//!
+//! [`LockTable::request`] applies one request. Acquires and polls of watches are only queued there,
+//! and [`LockTable::advance`], which the server calls after every change, replies to them. A
+//! *sticky* grant belongs to a holder's name instead of a claim. The *record* of a run is a sticky
+//! grant on the key `job@id`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -42,6 +47,7 @@ impl Default for LockTable {
     }
 }
 
+/// The holders of one key, its waiting acquires, and the polls that wait for a change.
 #[derive(Default)]
 struct Lock {
     grants: Vec<Grant>,
@@ -100,6 +106,7 @@ impl Grant {
     }
 }
 
+/// An acquire or a poll that has no reply yet.
 struct Waiting<R> {
     request: R,
     /// The name in an acquire for a sticky grant.
@@ -143,7 +150,7 @@ impl LockTable {
         }
     }
 
-    /// Answers a request, or leaves it to [`Self::advance`].
+    /// Applies a request and replies to it. An acquire or a poll is queued for [`Self::advance`].
     pub(super) fn request(&mut self, request: Envelope<Request>, session: &Session, now: Instant) {
         let (options, mut details) = (request.attributes, Attributes::default());
         let waiting = |acquire: ClaimedAcquire, holder| Waiting {
@@ -197,6 +204,7 @@ impl LockTable {
             Request::Withdraw(request) => {
                 let (lock, claim) = (self.lock(&request.key), request.claim);
                 let place = lock.queue.iter().position(|one| one.request.claim == claim);
+                // With a token, this is a release, which leaves a queued request alone.
                 let place = place.filter(|_| request.token.is_none());
                 if let Some(waiting) = place.and_then(|place| lock.queue.remove(place)) {
                     waiting.refuse(Cause::Superseded);
@@ -238,7 +246,9 @@ impl LockTable {
         let _ = session.send(Envelope::new(reply, details));
     }
 
-    /// Does a step of a run. Returns the record's label, unless the caller is to do the work.
+    /// Applies the begin or the finish of a run. Returns the label of the run's record. Returns
+    /// `None` if the caller is to do the work, or if a finish leaves no record. `options` are the
+    /// request's attributes, and `details` gets those of the reply.
     fn run(
         &mut self,
         run: &Run,
@@ -271,19 +281,23 @@ impl LockTable {
         let is_retry = options.get(name::RETRY).is_some();
         let job = self.jobs.entry(run.key.job().clone()).or_default();
         match (run.step, record) {
+            // The first finish has released the key, so its repeat must not need the grant.
             (RunStep::Finish, Some(record)) if is_repeat => return Ok(Some(record.label.clone())),
             _ if !is_current => return Err(Cause::Ended),
+            // The record's key is held as an ordinary lock.
             (_, None) if !records.is_empty() => return Err(Cause::Limit),
             (RunStep::Begin, None) if options.get(name::PEEK).is_some() => return Ok(None),
             (RunStep::Begin, None) => {
                 *details = job.begin(run, None);
                 return Ok(None);
             }
+            // The run failed, and is left to the next caller without a record.
             (RunStep::Finish, None) if is_retry => {
                 self.lock(run.key.job()).end(is_runner);
                 return Ok(None);
             }
             (RunStep::Finish, Some(_)) => {}
+            // The record allows another attempt, or this is a repeat of the begin that wrote it.
             (RunStep::BeginAtMostOnce, Some(_)) if is_repeat || made < allowed.min(limit) => {}
             (_, Some(record)) => return Ok(Some(record.label.clone())),
             (_, None) => {
@@ -299,6 +313,7 @@ impl LockTable {
                 });
             }
         }
+        // Write the record: for a finish, or for a begin that counts an attempt.
         records[0].label = run.label.clone();
         let sticky = records[0].extend(holder, run.remember, now);
         sticky.written = written;
@@ -308,6 +323,7 @@ impl LockTable {
             return Ok(None);
         }
         if !is_retry {
+            // The run has finished, so the record allows no further attempt.
             sticky.attempts = (made, 0);
         }
         job.finish(run);
@@ -370,6 +386,7 @@ impl Lock {
         }
     }
 
+    /// Extends or looks up the sticky grant of a name, or converts a short grant into one.
     fn stick(&mut self, request: Stick, details: &mut Attributes, now: Instant) -> Reply {
         let (owner, key, holder) = (request.owner, request.key, request.holder);
         let form = StickForm::of(request.short);
@@ -397,7 +414,8 @@ impl Lock {
         }
     }
 
-    /// Returns the grant that an `s` applies to: the name's, or else the short one of a convert.
+    /// Returns the grant that a sticky request applies to: the name's own, or else the short grant
+    /// that it converts. A request that is stricter than the name's grant is refused.
     fn grant_for(&mut self, holder: &HolderName, form: StickForm) -> Result<&mut Grant, Cause> {
         let is_short = |grant: &Grant| {
             let claim = grant.claim;
@@ -422,6 +440,8 @@ impl Lock {
         found.ok_or(Cause::Ended)
     }
 
+    /// Goes through the waiters in order, and grants, refuses, times out or keeps each. One that is
+    /// kept blocks all behind it. A waiter whose connection has closed is dropped.
     fn serve_queue(&mut self, last_token: &mut u64, now: Instant) {
         for waiting in std::mem::take(&mut self.queue) {
             let (owner, key) = (waiting.request.owner, waiting.request.key.clone());
@@ -465,11 +485,13 @@ impl Lock {
         }
     }
 
+    /// Replies to the polls whose version is out of date, or whose wait has expired.
     fn serve_watches(&mut self, now: Instant) {
         let mut hasher = DefaultHasher::new();
         self.grants
             .iter()
             .for_each(|grant| grant.token.hash(&mut hasher));
+        // The version is a hash of the tokens. It must not be 0, which stands for no version.
         let version = Version(hasher.finish() | 1);
         for waiting in std::mem::take(&mut self.watches) {
             if waiting.request.after == version && waiting.until > now {

@@ -1,15 +1,16 @@
-//! The one keep-alive that checks a connection whose node still names a former leader.
+//! Checks an *outdated* connection, whose node still names a former leader although another node
+//! has announced a new one. After 500 ms the session writes one *keep-alive*, a lone newline.
 //!
-//! Handles: *a successor whose machine was reset.* The connection to it is dead, so it would never
-//! announce that its node now leads. The machine answers the byte with a reset, and the client
-//! dials again. That is safe: servers ignore a keep-alive, and an idle connection has no call to
-//! lose. One that is not idle has written a request, which has the same effect.
+//! Handles: a new leader whose machine was reset earlier. The connection to it is dead, so its
+//! announcement would never arrive. The machine replies to the keep-alive with a TCP reset, and the
+//! client dials again. That is safe: servers ignore a keep-alive, and an idle connection has no
+//! call to lose. A connection that is not idle has written a request, which has the same effect.
 //!
-//! Handles: *a keep-alive that is never acknowledged.* The kernel then stops its own probes, and
-//! keeps the dead connection for minutes, until its node may lead again. So a connection that is
-//! still outdated, silent and idle 5 s later is replaced. That is safe: it has no call to lose, and
-//! a healthy node would have announced the new leader. The time is counted in ticks, so a pause of
-//! this process counts as one.
+//! Handles: a keep-alive that is never acknowledged. The kernel then stops its own probes, and
+//! keeps the dead connection for minutes, by which time its node may lead again. So a connection
+//! that is still outdated, silent and idle 5 s later is replaced. That is safe: it has no call to
+//! lose, and a healthy node would have announced the new leader. The time is counted in ticks, so a
+//! pause of this process counts as one tick.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use tokio::time::Instant;
 
 use super::liveness::{ANSWER_TICKS, TICK};
 
-/// A former leader may be closing the connection, and a reset could discard its refusals.
+/// The time before the keep-alive. A former leader may be closing the connection, and a write could
+/// then cause a reset that discards its refusals.
 const DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
@@ -31,16 +33,18 @@ pub(super) struct KeepAlive {
 enum State {
     #[default]
     Unneeded,
+    /// The keep-alive is due at this time, if the connection is idle then.
     Scheduled(Instant),
+    /// The keep-alive is waiting for the socket.
     Due,
-    Sent {
-        next_tick: Instant,
-        ticks_left: u32,
-    },
+    /// The keep-alive was written, and the node has `ticks_left` to send anything.
+    Sent { next_tick: Instant, ticks_left: u32 },
+    /// The node stayed silent, so the session may have to be replaced.
     Unanswered,
 }
 
 impl KeepAlive {
+    /// Starts the check, because the connection has become outdated.
     pub(super) fn schedule(&mut self, now: Instant) {
         (self.state, self.is_silent) = (State::Scheduled(now + DELAY), true);
     }
@@ -57,6 +61,7 @@ impl KeepAlive {
         }
     }
 
+    /// Advances the check if its timer is due. `is_idle` is true if the session has no requests.
     pub(super) fn tick(&mut self, now: Instant, is_idle: bool) {
         if self.next_tick().is_none_or(|due| due > now) {
             return;
@@ -69,6 +74,7 @@ impl KeepAlive {
                 ticks_left: ticks_left - 1,
             },
             State::Sent { .. } if is_idle => State::Unanswered,
+            // The session has requests, whose own time limits will detect a dead connection.
             _ => State::Unneeded,
         };
     }

@@ -1,13 +1,14 @@
 //! The check that a connection with a waiting request still reaches its server.
 //!
 //! Handles: a connection that died without a reset, as when a firewall has forgotten it. A queued
-//! acquire or a watch expects no reply for minutes, and pings have none. So a quiet connection
-//! repeats its hello as a probe. A server of level 4 answers that at once, without a
-//! commit and whatever the identity's rights. At level 1 the adapter's own probes do this job.
+//! acquire or a watch expects no reply for minutes, and pings get none. So after 3 s without a
+//! received byte, the session repeats its hello as a *probe*, and after 5 s more it is closed. A
+//! server of level 4 replies to a hello at once, without a commit and whatever the identity's
+//! rights. At level 1, the probes of [`crate::level1`] do this job.
 //!
 //! Handles: a false alarm, which would fail the calls that do not retry. Any received byte counts
-//! as an answer, so a server with a backlog keeps its connection. And the silence is counted in
-//! ticks, not read from a clock, so a pause of this process counts as one tick however long it is.
+//! as a reply, so an overloaded server keeps its connection. And the silence is counted in ticks of
+//! 500 ms, not read from a clock, so a pause of this process counts as one tick however long it is.
 
 use std::time::Duration;
 
@@ -16,16 +17,18 @@ use wire::{PING_INTERVAL, Request, encode_request};
 
 use crate::error::DisconnectReason;
 
-/// The same as the interval of pings, so that a probe takes the place of a ping.
+/// The length of a tick. It equals the interval of pings, so that a probe takes the place of a
+/// ping.
 pub(super) const TICK: Duration = PING_INTERVAL;
 
 /// The quiet ticks before a probe: 3 s. Every probe costs the leader a write.
 const PROBE_AFTER_TICKS: u32 = 6;
 
-/// The same for the first request after an idle time, during which the connection may have died.
+/// The quiet ticks before the first probe after an idle time: 1 s. The connection may have died
+/// while it was idle.
 const FIRST_PROBE_AFTER_TICKS: u32 = 2;
 
-/// The ticks for which the answer is awaited: 5 s, as long as a release is tried.
+/// The ticks for which a probe's reply is awaited: 5 s, as long as a release is tried.
 pub(super) const ANSWER_TICKS: u32 = 10;
 
 /// The probes of one connection.
@@ -33,12 +36,14 @@ pub(super) const ANSWER_TICKS: u32 = 10;
 pub(super) struct Liveness {
     /// `None` while no request waits.
     next_tick: Option<Instant>,
+    /// The ticks since a byte last arrived.
     quiet_ticks: u32,
+    /// True from the tick that asks for a probe until the probe is written, or a byte arrives.
     is_probe_due: bool,
 }
 
 impl Liveness {
-    /// Notes that a request was sent whose reply may take long.
+    /// Starts the ticks, unless they are running, because an acquire or a watch was sent.
     pub(super) fn start(&mut self, now: Instant) {
         if self.next_tick.is_none() {
             self.next_tick = Some(now + TICK);
@@ -55,7 +60,8 @@ impl Liveness {
         self.next_tick
     }
 
-    /// Counts a tick if one is due. `is_waiting` returns whether a long request is unanswered.
+    /// Counts a tick if one is due. The ticks stop once `is_waiting` reports that no acquire or
+    /// watch is left. Returns an error if the connection is dead.
     pub(super) fn tick(
         &mut self,
         now: Instant,
@@ -77,7 +83,8 @@ impl Liveness {
         self.is_probe_due
     }
 
-    /// Appends the probe if it is due. Its `H` needs no bookkeeping: a server may push one anyway.
+    /// Appends the probe if it is due. Its reply needs no bookkeeping, because a server may push
+    /// its level at any time anyway.
     pub(super) fn encode(&mut self, out: &mut Vec<u8>) {
         if std::mem::take(&mut self.is_probe_due) {
             encode_request(&Request::Hello, out);

@@ -1,20 +1,25 @@
-//! The requests of one connection that wait to be written or for their answer. Plain data: time,
-//! calls and replies go in, frames and answers come out. [`session`](super::session) does the
-//! I/O.
+//! The requests of one session that are waiting to be written, or for their reply. This is plain
+//! data: calls, replies and the time go in, and frames and results come out.
+//! [`session`](super::session) does the I/O.
 //!
-//! Five rules hold here:
+//! Acquires, releases and repeatable requests each have a table, and one queue keeps the order in
+//! which they are written. A reply finds its request by the *owner*, an id that it repeats, or for
+//! a plain release by token and key. Five rules hold here:
 //!
-//! - Only releases by token are written before the server's level is known ([`Negotiation`]).
-//! - An acquire counts as sent from the moment at which its frame is made, just before it is
-//!   written. When the connection ends, a frame of which the socket took no byte counts as unsent
-//!   after all. The rest is decided by the table in [`call::state`](crate::call::state).
-//! - A caller whose deadline passes waits for one round trip more, at most 500 ms. If the answer
-//!   comes within [`LATE_ANSWER_TIMEOUT`](crate::call::request::LATE_ANSWER_TIMEOUT) after that,
-//!   the others keep their connection. So they do when a caller gives up before its wait is over.
-//! - A lease counts from the sending of its acquire, plus the wait that the grant reports.
-//! - A client with several addresses takes no grant from a single server, because other clients may
-//!   get the same lock at another address. A cluster's leader announces itself before it serves, so
-//!   a grant or a timeout without any announcement proves a single server.
+//! - Only releases by token are written before the server's protocol level is known
+//!   ([`Negotiation`]).
+//! - An acquire counts as sent from the moment its frame is encoded, just before it is written.
+//!   When the connection ends, a frame of which the socket accepted no byte counts as unsent after
+//!   all. The table in [`call::state`](crate::call::state) decides the rest.
+//! - A caller whose deadline passes waits for one more round trip, at most 500 ms. The connection
+//!   stays open if the reply arrives within
+//!   [`LATE_ANSWER_TIMEOUT`](crate::call::request::LATE_ANSWER_TIMEOUT) after that. A caller that
+//!   gives up before its wait has expired does not cost other calls their connection.
+//! - A lease counts from when its acquire was sent, plus the wait that the grant reports.
+//! - A client with several addresses accepts no grant from a single server, because other clients
+//!   may get the same lock at another address. A cluster's leader announces itself before it
+//!   serves, so a grant or a timeout without any announcement proves that the server is a single
+//!   one.
 
 #[cfg(test)]
 mod exhaustive;
@@ -46,15 +51,15 @@ use crate::level1::{PROBE_KEY, Probes};
 use crate::negotiation::{Negotiation, Placement};
 use crate::{Error, logging};
 
-/// The number of ended calls whose place in the queue may be left over, besides one for each call
-/// that has not ended.
+/// The number of stale entries that a write queue may have, besides one for each live request. See
+/// [`PendingRequests::remove_leftovers`].
 const LEFTOVERS_MAX: usize = 64;
 
-/// News that a reply brings, besides an answer to a call.
+/// The information about the node that a reply carries, for the routes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NodeNews {
     Nothing,
-    /// The lock table answered.
+    /// The node's lock table replied, so the node leads.
     Served,
     /// The node at this address leads.
     Leader(String),
@@ -67,22 +72,26 @@ enum UnwrittenRequest {
     Repeatable(Owner),
 }
 
-/// All requests of one connection that have no answer.
+/// All requests of one session that have no reply yet.
 pub(crate) struct PendingRequests {
     releaser: Arc<dyn BackgroundRelease>,
     clock: Clock,
     negotiation: Negotiation,
+    /// At level 1: the probes that keep a long wait from using up the lease.
     probes: Probes,
+    /// The pings, which show the server that this client is alive.
     heartbeat: Heartbeat,
+    /// The probes that show this client that the connection is alive.
     liveness: Liveness,
     keep_alive: KeepAlive,
+    /// The requests that are ready to be written, in order.
     queue: VecDeque<UnwrittenRequest>,
-    /// The requests that wait for the negotiation.
+    /// The requests that must wait until the server's level is known.
     held: VecDeque<UnwrittenRequest>,
     acquires: PendingAcquires,
     releases: PendingReleases,
     repeatables: PendingRepeatables,
-    /// The time at which the newest answered release was sent.
+    /// The time at which the newest release that got a reply was sent.
     answered: Option<ClockReading>,
     /// True if the server may have announced itself as the leader, which it does before it serves.
     may_have_led: bool,
@@ -91,7 +100,8 @@ pub(crate) struct PendingRequests {
 }
 
 impl PendingRequests {
-    /// `round_trip` is that of the handshake.
+    /// Creates the tables of a new session. `round_trip` was measured in the handshake, and
+    /// `probing` turns on the probes of level 1.
     pub(crate) fn new(
         releaser: Arc<dyn BackgroundRelease>,
         clock: Clock,
@@ -123,21 +133,23 @@ impl PendingRequests {
         self.unproven_address = Some(address);
     }
 
-    /// Asks for the server's level. Otherwise the first call that needs to know it does.
+    /// Queues the hello, which asks for the server's level. If this is not called, the first call
+    /// that needs the level queues the hello.
     pub(crate) fn greet(&mut self, now: Instant) {
         self.negotiation
             .greet(token_0_sender(&mut self.releases, &mut self.queue, now));
     }
 
-    /// Returns whether the hello has no answer.
+    /// Returns whether the hello is waiting for its reply.
     pub(crate) fn is_greeting(&self) -> bool {
         self.negotiation.is_greeting()
     }
 
-    /// Adds a call.
+    /// Adds a call to its table, and to the queue for the socket.
     pub(crate) fn submit(&mut self, call: Call, now: Instant) {
         let unwritten = match call {
             Call::Acquire(call) => {
+                // The time until a probe counts from the first waiter, so a quick grant needs none.
                 if !self.acquires.has_callers() {
                     self.probes.restart_timer(now);
                 }
@@ -163,6 +175,7 @@ impl PendingRequests {
                 Some(needed) => needed,
                 None => return,
             },
+            // A release by token is the same at every level.
             UnwrittenRequest::Release(number) if !self.releases.has_claim(number) => {
                 return self.queue.push_back(unwritten);
             }
@@ -188,16 +201,16 @@ impl PendingRequests {
         }
     }
 
-    /// Places the held requests again, after news about the level.
+    /// Places the held requests again, now that more is known about the server's level.
     fn place_held(&mut self, now: Instant) {
         for unwritten in std::mem::take(&mut self.held) {
             self.place(unwritten, now);
         }
     }
 
-    /// A call that ends unsent leaves its place in the queue behind until the socket comes to it. A
-    /// socket that takes nothing never does, and calls that come and go would fill the queue. So
-    /// such places are removed when there are too many.
+    /// Removes the queue entries of ended calls, once there are too many. A call that ends unsent
+    /// leaves its entry behind, and writing normally skips it. But if the socket accepts no bytes,
+    /// calls that come and go would grow the queue without bound.
     fn remove_leftovers(&mut self) {
         let (acquires, releases, repeatables) = (&self.acquires, &self.releases, &self.repeatables);
         let requests = acquires.len() + releases.len() + repeatables.len();
@@ -217,20 +230,21 @@ impl PendingRequests {
         self.acquires.cancel(owner, now);
     }
 
-    /// Ends the waiting of all callers of acquires, as the client is being closed.
+    /// Ends the wait of every acquire, because the client is closing.
     pub(crate) fn close(&mut self, now: Instant) {
         self.acquires.close(now);
     }
 
-    /// Ends the calls that do not outlast the close of a client with running jobs.
+    /// Fails the repeatable requests of a closed client, except for withdrawals and those of
+    /// running jobs.
     pub(crate) fn keep_only_jobs(&mut self, limits: &CallLimits) {
         self.repeatables
             .close_unless(|call| call.outlasts_close(limits));
     }
 
-    /// Returns the calls that go to another node, which leads now. Releases may be tried there as
-    /// well: however often a token is released, that ends at most one grant. Acquires that were
-    /// sent stay: this node may have granted them.
+    /// Handles a change of leader, and returns the calls that move to the new one. Even a sent
+    /// release moves, because repeating it ends at most one grant. A sent acquire stays, because
+    /// this node may have granted it.
     pub(crate) fn superseded(&mut self, now: Instant) -> Vec<Call> {
         let repeatables = self.repeatables.take_calls(u64::MAX).into_iter();
         let mut calls: Vec<_> = repeatables.map(Call::Repeatable).collect();
@@ -244,7 +258,7 @@ impl PendingRequests {
         calls
     }
 
-    /// Notes that the node still names a former leader.
+    /// Schedules a check of the connection, because its node still names a former leader.
     pub(crate) fn outdated(&mut self, now: Instant) {
         self.keep_alive.schedule(now);
     }
@@ -254,13 +268,14 @@ impl PendingRequests {
         self.keep_alive.take_unanswered()
     }
 
-    /// Returns whether there are requests, and all of them are acquires whose caller is gone.
+    /// Returns whether there are requests, and all of them are abandoned acquires, whose caller is
+    /// gone.
     pub(crate) fn has_only_abandoned(&self) -> bool {
         self.acquires.len() > 0 && !self.acquires.has_callers() && !self.has_others()
     }
 
-    /// Returns whether a request that must not arrive late was sent and has no answer: an acquire
-    /// or a release by name, even one whose caller is gone.
+    /// Returns whether a request that must not arrive late was sent and has no reply: an acquire or
+    /// a release by name, even one whose caller is gone.
     pub(crate) fn has_perishable_frames(&self) -> bool {
         self.acquires.has_sent() || self.repeatables.has_sent_release_by_name()
     }
@@ -285,7 +300,8 @@ impl PendingRequests {
     }
 
     /// Appends the frames of the queued requests to `out`, until that has about `bytes_max` bytes.
-    /// They count as sent. `offset` is the number of bytes on the connection before those in `out`.
+    /// They count as sent. Any probe, keep-alive or ping that is due is appended too. `offset` is
+    /// the number of bytes on the connection before those in `out`.
     pub(crate) fn encode(
         &mut self,
         out: &mut Vec<u8>,
@@ -299,6 +315,8 @@ impl PendingRequests {
         }
         let (at, has_level_4) = (self.clock.now(), self.negotiation.has_level_4());
         while out.len() < bytes_max {
+            // The first ping precedes the first acquire, so the server notices even a client that
+            // freezes right after it.
             if has_level_4 && matches!(self.queue.front(), Some(UnwrittenRequest::Acquire(_))) {
                 self.heartbeat.start(out, now);
             }
@@ -333,6 +351,7 @@ impl PendingRequests {
         self.heartbeat.finish(out, is_ping_due, now);
     }
 
+    /// Returns the time of the next ping. Pings are needed only while an acquire has no reply.
     fn next_ping(&self) -> Option<Instant> {
         self.heartbeat
             .next_ping()
@@ -341,6 +360,7 @@ impl PendingRequests {
 
     /// Returns the time of the next probe of level 1, if one is needed.
     fn next_level_1_probe(&self) -> Option<Instant> {
+        // A release in flight serves as a probe.
         let only_waits = self.releases.len() == 0 && self.acquires.has_callers();
         // An acquire may have been sent before the level rose.
         let has_unclaimed = self.acquires.has_unclaimed() || !self.negotiation.has_level_4();
@@ -351,7 +371,7 @@ impl PendingRequests {
     pub(crate) fn next_tick(&self, now: Instant) -> Option<Instant> {
         let acquire = self.acquires.next_deadline();
         let release = self.releases.next_deadline();
-        // If the time of these two has come, they wait for the socket.
+        // A probe or ping that is already due is waiting for the socket, and needs no timer.
         let probe = self.next_level_1_probe().filter(|due| *due > now);
         let ping = self.next_ping().filter(|due| *due > now);
         let repeatable = self.repeatables.next_deadline();
@@ -363,7 +383,8 @@ impl PendingRequests {
             .min()
     }
 
-    /// Ends or changes the requests whose deadline has passed at `now`.
+    /// Applies the deadlines that have passed at `now`. Returns an error if a reply is overdue, so
+    /// that the session must be closed.
     pub(crate) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
         let is_waiting = || self.acquires.len() > 0 || self.repeatables.has_watches();
         self.liveness.tick(now, is_waiting)?;
@@ -371,7 +392,7 @@ impl PendingRequests {
         let ticked = self.acquires.tick(now, self.has_others());
         let ticked = ticked.and_then(|()| self.releases.tick(now));
         let ticked = ticked.and_then(|()| self.repeatables.tick(now));
-        // A hello that was dropped unsent will never be answered.
+        // If the negotiation's request expired unsent, the held requests would wait in vain.
         let ticked = ticked.and_then(|()| match self.negotiation.awaited() {
             Some(number) if !self.releases.contains(number) => Err(DisconnectReason::Lost),
             _ => Ok(()),
@@ -390,7 +411,8 @@ impl PendingRequests {
         self.may_have_led = true;
     }
 
-    /// Takes a reply, and answers the call that it is for.
+    /// Handles a reply, and completes the call that it belongs to. Returns an error if the reply
+    /// ends the session.
     pub(crate) fn reply(
         &mut self,
         reply: impl Into<Envelope<Reply>>,
@@ -418,7 +440,7 @@ impl PendingRequests {
             }
             Reply::Refused { owner, cause, key } if self.acquires.contains(owner) => {
                 let error = Error::of_refusal(&attributes);
-                // A named cause is definitive, whatever the number beside it.
+                // A cause in an attribute is definitive, whatever the frame's own cause is.
                 let cause = error.as_ref().map_or(cause, |_| Cause::Forbidden);
                 let event = match cause {
                     Cause::Limit | Cause::Quarantine | Cause::DiskFull => AcquireEvent::Busy,
@@ -428,6 +450,7 @@ impl PendingRequests {
                     Cause::HeldByName | Cause::StickyLimit if self.acquires.is_named(owner) => {
                         AcquireEvent::Busy
                     }
+                    // No server gives these causes for this kind of acquire.
                     Cause::Ended | Cause::HeldByName | Cause::StickyLimit => {
                         return Err(DisconnectReason::Protocol);
                     }
@@ -435,10 +458,12 @@ impl PendingRequests {
                 self.handle_refusal(owner, &key, event, Some(cause), error)?;
             }
             Reply::Refused { owner, key, .. } if !self.repeatables.contains(owner) => {
-                // The identity may not release. A release by token gets `N` for that.
+                // This refuses a release with a claim: the identity may not release. A release by
+                // token gets "not current" for that, so the caller sees the same here.
                 self.releases
                     .answer_claimed(owner, &key, ReleaseOutcome::NotCurrent)?;
             }
+            // A release with a claim is sent as a withdrawal of its token, and gets that reply.
             Reply::Withdrawn {
                 owner,
                 released,
@@ -462,7 +487,8 @@ impl PendingRequests {
             }
             Reply::Level(level) => {
                 let hello = HELLO_KEY.parse().expect("the hello's key is valid");
-                // An `H` that the server pushed answers nothing.
+                // The hello is tracked as a release. There is none to complete if the server pushed
+                // its level, or is replying to a liveness probe.
                 let _ = self
                     .releases
                     .answer(Token::new(0), &hello, ReleaseOutcome::NotCurrent);
@@ -481,6 +507,8 @@ impl PendingRequests {
             }
             Reply::NotCurrent { token, key } => {
                 self.release_answered(token, &key, ReleaseOutcome::NotCurrent)?;
+                // If this replies to the negotiation's hello or probe, the node leads, and has no
+                // higher level to offer.
                 let awaited = self.negotiation.awaited();
                 if awaited.is_some_and(|number| !self.releases.contains(number)) {
                     self.negotiation.declined();
@@ -491,8 +519,8 @@ impl PendingRequests {
                 self.unproven_address = None;
                 return Ok(NodeNews::Leader(address));
             }
-            // Only the nodes of a cluster say these, and such a node announces itself before it
-            // serves.
+            // Only a cluster's nodes send these refusals, and a leader announces itself before it
+            // serves. This node has not, so it has executed no request of this session.
             Reply::Moved(_) | Reply::Error(Reason::NoLeader) if !self.may_have_led => {
                 return Err(DisconnectReason::NotLeading);
             }
@@ -500,15 +528,16 @@ impl PendingRequests {
                 return Err(DisconnectReason::Refused);
             }
             Reply::Error(Reason::AuthFailed) => return Err(DisconnectReason::Auth),
-            // The link or this process stood still inside a frame. A new connection mends that.
+            // The link or this process stalled in the middle of a frame. A new connection fixes
+            // that.
             Reply::Error(Reason::BadRequest) => return Err(DisconnectReason::Lost),
             Reply::Error(_) => return Err(DisconnectReason::Protocol),
         }
         Ok(NodeNews::Served)
     }
 
-    /// If `reply` answers an acquire and proves a single server where a cluster is required, ends
-    /// that acquire and returns true.
+    /// Fails an acquire whose `reply` proves that this is a single server, if a cluster is
+    /// required. Releases the grant, if there is one. Returns true if it has handled the reply.
     fn refuse_single_server(&mut self, reply: &Reply, now: Instant) -> bool {
         let Some(address) = &self.unproven_address else {
             return false;
@@ -527,13 +556,15 @@ impl PendingRequests {
         }
         let entry = self.acquires.remove(owner).expect("it has a state");
         if let Some(token) = token {
-            // It must stay on this connection: another server has its own grant with that token.
+            // The release must stay on this connection: another server may have its own grant with
+            // that token.
             let number = self
                 .releases
                 .insert_local(key.clone(), token, Some(entry.permit()), now);
             self.queue.push_back(UnwrittenRequest::Release(number));
         }
         entry.mark_not_granted();
+        // This cause makes the failure definitive, even for a call that retries.
         entry.claim.note_refusal(Cause::Forbidden);
         entry.fail(Error::InvalidInput(format!(
             "{address} is a single server, which shares no locks with the other addresses: list \
@@ -542,7 +573,8 @@ impl PendingRequests {
         true
     }
 
-    /// Takes an `A`, or a `g` with the time that its request `waited`.
+    /// Handles a grant. `waited` is the time that the request spent in the server's queue. Only the
+    /// grant of a request with a claim reports that.
     fn handle_grant(
         &mut self,
         token: Token,
@@ -554,33 +586,36 @@ impl PendingRequests {
         let state = self.acquires.state(owner, &key);
         let state = state.filter(|state| *state != AcquireState::Unsent);
         let is_claimed = state.is_some() && self.acquires.is_claimed(owner);
+        // The grant must be of the same protocol level as its request.
         if is_claimed != waited.is_some() {
             return Err(DisconnectReason::Protocol);
         }
         let Some(state) = state else {
-            // No such request was sent. An unsent one with this owner is not changed by the answer.
+            // No such request was sent, so give the grant back. An unsent request with this owner
+            // is not affected.
             self.releaser.release_in_background(key, token, None);
             return Ok(());
         };
         let entry = self.acquires.remove(owner).expect("it has a state");
+        // If the caller is gone, or its deadline has passed, give the grant back.
         if react(state, AcquireEvent::Granted) != AcquireAction::Deliver {
             match is_claimed {
                 true => entry.claim.discard_grant(),
                 false => self.releaser.release_in_background(key, token, None),
             }
-            // Its place under the limit becomes free last, so a client that is being closed waits
-            // for the release.
+            // Free the call's permit only now, so that a closing client waits for the release.
             entry.fail(Error::Indeterminate);
             return Ok(());
         }
         let (Some(sent), AcquireCaller::Waiting(call)) = (entry.sent, entry.caller) else {
             unreachable!("only a sent request whose caller waits gets its grant");
         };
+        // A grant of level 1 reports no wait, so the probes supply a later start for its lease.
         let since = match is_claimed {
             true => sent.at,
             false => self.probes.lease_start(sent.at),
         };
-        // The lease cannot have begun after its grant arrived, whatever the server says.
+        // The lease cannot have begun after its grant arrived, whatever the server reports.
         let waited = waited.map(|waited| waited.min(self.clock.now().since(sent.at)));
         let validity = LeaseValidity {
             since,
@@ -596,6 +631,9 @@ impl PendingRequests {
         Ok(())
     }
 
+    /// Handles a reply that ends an attempt without a grant, such as a timeout. `cause` is the
+    /// server's reason, if it gave one. `error`, if set, replaces the error that `event` would
+    /// give.
     fn handle_refusal(
         &mut self,
         owner: Owner,
@@ -620,6 +658,7 @@ impl PendingRequests {
         Ok(())
     }
 
+    /// Handles the reply to a release by token, which may also be a hello or a probe.
     fn release_answered(
         &mut self,
         token: Token,
@@ -632,19 +671,19 @@ impl PendingRequests {
         Ok(())
     }
 
-    /// Notes that the lock table has answered a release.
+    /// Records the lock table's reply to a release, which also measures the round trip.
     fn note_answer(&mut self, sent: SentFrame) {
         self.answered = self.answered.max(Some(sent.at));
         self.acquires.round_trip = self.clock.now().since(sent.at);
     }
 
-    /// Ends all requests with the session. Answers those whose outcome is settled by that and
-    /// returns those that may go to another connection. `bytes_taken` is the number of bytes that
-    /// the socket took in all.
+    /// Ends all requests, because the session has ended. Returns the calls that can safely move to
+    /// another connection, and fails the others. `bytes_taken` is the total number of bytes that
+    /// the socket accepted.
     pub(crate) fn end(mut self, reason: &DisconnectReason, bytes_taken: u64) -> Vec<Call> {
         let acquires = self.acquires.end(reason, self.answered, bytes_taken);
-        // A server that refuses the auth token has read nothing behind it, and one that does not
-        // lead has done nothing.
+        // A server that refused the auth token, or that never led, has executed nothing. So all
+        // requests count as unsent.
         let bytes_taken = match reason {
             DisconnectReason::Auth | DisconnectReason::NotLeading => 0,
             _ => bytes_taken,
@@ -658,7 +697,9 @@ impl PendingRequests {
     }
 }
 
-/// Returns a function that queues a release of token 0.
+/// Returns a function that queues a release of token 0 for a key, and returns its number. No grant
+/// has that token, so the release changes nothing. The hello and the probes of level 1 have this
+/// form.
 fn token_0_sender(
     releases: &mut PendingReleases,
     queue: &mut VecDeque<UnwrittenRequest>,

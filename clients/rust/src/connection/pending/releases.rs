@@ -1,4 +1,12 @@
-//! The releases of one connection that have no answer, with their deadlines.
+//! The releases of one session that have no reply yet, with their deadlines.
+//!
+//! A release with a claim is matched to its reply by its owner id. A release by token alone has no
+//! such id, and is matched by token and key. So this table gives each release a *number* of its
+//! own. A *local* release has no call behind it, and never moves to another connection: the hello,
+//! a probe, or the release of a grant from a single server that was not accepted.
+//!
+//! A sent release stays here until its reply, even after its call has failed or moved to a new
+//! leader, because a reply that matches no request would be a protocol error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,20 +24,24 @@ use crate::error::DisconnectReason;
 struct PendingRelease {
     key: Key,
     token: Token,
-    /// `Some` if it is sent as a `w`, whose reply names this owner.
+    /// `Some` if the release names a claim. It is then sent as a withdrawal of its token, and the
+    /// reply names this owner.
     claim: Option<(Owner, Claim)>,
     deadline: Instant,
     sent: Option<SentFrame>,
     /// `None` for a local release, and for one that was given up or is tried elsewhere.
     call: Option<ReleaseCall>,
-    /// The caller of a release that was sent here and is tried elsewhere, too; and whether it had
-    /// been sent before.
+    /// `Some` if the release was sent here, and is also being tried at a new leader. The caller
+    /// gets the first reply of either. The flag is true if a try before this one was sent.
     shared_caller: Option<(ReleaseCaller, bool)>,
+    /// For a local release: the permit that makes a closing client wait for it.
     _permit: Option<Arc<Permit>>,
 }
 
 impl PendingRelease {
-    /// Takes the call out, to end it or to try it elsewhere, and notes whether it was sent here.
+    /// Takes the call out, to end it or to try it elsewhere. Marks it as sent if its frame began
+    /// within the `bytes_taken` that the socket accepted. Callers pass `u64::MAX` while the
+    /// connection is open, because the frame may still leave.
     fn take_call(&mut self, bytes_taken: u64) -> Option<ReleaseCall> {
         let mut call = self.call.take()?;
         call.sent |= self.sent.is_some_and(|sent| sent.is_possible(bytes_taken));
@@ -39,7 +51,7 @@ impl PendingRelease {
 
 #[derive(Default)]
 pub(super) struct PendingReleases {
-    /// By a number that grows in the order of arrival.
+    /// The releases, by a number that grows in the order of arrival.
     entries: BTreeMap<u64, PendingRelease>,
     next_number: u64,
     deadlines: BTreeSet<(Instant, u64)>,
@@ -60,7 +72,8 @@ impl PendingReleases {
             .is_some_and(|entry| entry.claim.is_some())
     }
 
-    /// Ends an unsent release.
+    /// Fails a release that this session has not sent. If an earlier session may have sent it, the
+    /// outcome is indeterminate.
     pub(super) fn fail(&mut self, number: u64, error: Error) {
         match self.remove(number).and_then(|entry| entry.call) {
             Some(call) if call.sent => call.give_up(),
@@ -71,6 +84,7 @@ impl PendingReleases {
 
     fn remove(&mut self, number: u64) -> Option<PendingRelease> {
         let entry = self.entries.remove(&number)?;
+        // The entry is listed under its own deadline, or under the later one for its reply.
         self.deadlines.remove(&(entry.deadline, number));
         self.deadlines
             .remove(&(entry.deadline + LATE_ANSWER_TIMEOUT, number));
@@ -144,8 +158,8 @@ impl PendingReleases {
         true
     }
 
-    /// Ends the calls whose deadline has passed. The answer to a sent one is awaited a little
-    /// longer; without it the session ends.
+    /// Fails the calls whose deadline has passed. If one was sent, its reply has another
+    /// [`LATE_ANSWER_TIMEOUT`] to arrive. After that this returns an error, which ends the session.
     pub(super) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
         while let Some((deadline, number)) = self.deadlines.first().copied() {
             if deadline > now {
@@ -170,8 +184,7 @@ impl PendingReleases {
         Ok(())
     }
 
-    /// Takes the answer to a release by token, and returns the time and place at which that was
-    /// sent.
+    /// Handles the reply to a release by token, and returns when and where that release was sent.
     pub(super) fn answer(
         &mut self,
         token: Token,
@@ -182,7 +195,7 @@ impl PendingReleases {
         self.answer_oldest(is_meant, key, outcome)
     }
 
-    /// Does the same for a release with a claim.
+    /// Handles the reply to a release with a claim, and returns when and where that was sent.
     pub(super) fn answer_claimed(
         &mut self,
         owner: Owner,
@@ -193,13 +206,15 @@ impl PendingReleases {
         self.answer_oldest(is_meant, key, outcome)
     }
 
+    /// Completes the oldest sent release of `key` that `is_meant` selects. If there is none, the
+    /// server has broken the protocol.
     fn answer_oldest(
         &mut self,
         is_meant: impl Fn(&PendingRelease) -> bool,
         key: &Key,
         outcome: ReleaseOutcome,
     ) -> Result<SentFrame, DisconnectReason> {
-        // Answers come in the order of sending, so it is nearly always the first.
+        // Replies arrive in the order of sending, so the match is nearly always the first entry.
         let mut sent = self
             .entries
             .iter()
@@ -215,8 +230,8 @@ impl PendingReleases {
         Ok(sent)
     }
 
-    /// Returns all calls, to be tried at the next leader. Those that were sent stay here, too, as
-    /// an answer may come. The first answer of either leader is the caller's.
+    /// Returns all calls, to be tried at the next leader. A sent release also keeps its entry here,
+    /// because its reply may still arrive. The caller gets the first reply of either leader.
     pub(super) fn take_calls(&mut self) -> Vec<ReleaseCall> {
         let mut calls = Vec::new();
         self.entries.retain(|number, entry| {
@@ -228,6 +243,7 @@ impl PendingReleases {
             }
             !moves
         });
+        // The calls that are left were sent here, so both tries share their callers.
         for entry in self.entries.values_mut() {
             let caller = entry.call.as_ref().and_then(|call| {
                 let caller = call.caller.clone()?;

@@ -1,12 +1,15 @@
-//! The renewals, withdrawals, watches and sticky requests of one connection that have no answer.
-//! Repeating one does no harm, so they go to the next leader whether they were sent or not.
+//! The repeatable requests of one session that have no reply yet: renewals, withdrawals, polls of
+//! watches, and requests about sticky locks and runs. Repeating one does no harm, so they move to
+//! the next leader whether they were sent or not. A sent request keeps its entry here even after
+//! its call has moved or failed, because its reply may still arrive.
 //!
-//! Fault answered: a lock that is lost because its renewal went to a node that has gone silent.
-//! If no renewal is answered for a third of the time until the lost signal, the session is closed.
+//! Handles: a lock that is lost because its renewal went to a node that has gone silent. A renewal
+//! has a *patience*, which is a third of the time until the lost signal: 6.7 s with a lease of 30 s
+//! and a work budget of 10 s. If no renewal succeeds for that long, the session is closed.
 //!
 //! Handles: a release by name that has failed, and that the kernel delivers after the name has
-//! acquired again. The session ends as soon as such a call does without an answer, and its socket
-//! is reset, which discards the frame.
+//! acquired the lock again. The session ends as soon as such a call's deadline passes without a
+//! reply. Its socket is then reset, which discards the frame.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +29,7 @@ use crate::error::DisconnectReason;
 
 struct PendingRepeatable {
     key: Key,
-    /// `None` once it was given up or is tried elsewhere.
+    /// `None` once the call has failed, or has moved to another session.
     call: Option<RepeatableCall>,
     sent: Option<SentRequest>,
 }
@@ -34,13 +37,16 @@ struct PendingRepeatable {
 #[derive(Clone, Copy)]
 struct SentRequest {
     frame: SentFrame,
-    /// The time at which the session is closed without an answer.
+    /// The time at which the session is closed if no reply has arrived.
     overdue: Instant,
-    /// For a renewal, a sticky request or one from the backlog: its patience.
+    /// If this is set, each successful renewal on the session moves `overdue` to this long after
+    /// it. Renewals, requests from the backlog, and sticky requests other than a release by name
+    /// have it.
     patience: Option<Duration>,
 }
 
 impl PendingRepeatable {
+    /// Returns the call's deadline or the time at which the reply is overdue, whichever is first.
     fn next_deadline(&self) -> Option<Instant> {
         let call = self.call.as_ref().map(|call| call.deadline);
         let overdue = self.sent.map(|sent| sent.overdue);
@@ -52,7 +58,9 @@ impl PendingRepeatable {
         matches!(request, Some(Repeatable::Watch { .. }))
     }
 
-    /// Takes the call out, to end it or to try it elsewhere, and notes whether it was sent here.
+    /// Takes the call out, to end it or to try it elsewhere. Marks it as sent if its frame began
+    /// within the `bytes_taken` that the socket accepted. Callers pass `u64::MAX` while the
+    /// connection is open, because the frame may still leave.
     fn take_call(&mut self, bytes_taken: u64) -> Option<RepeatableCall> {
         let mut call = self.call.take()?;
         let frame = self.sent.map(|sent| sent.frame);
@@ -65,9 +73,9 @@ impl PendingRepeatable {
 pub(super) struct PendingRepeatables {
     entries: BTreeMap<Owner, PendingRepeatable>,
     deadlines: BTreeSet<(Instant, Owner)>,
-    /// The releases by name that were sent here and have no answer, with or without their calls.
+    /// The releases by name that were sent here and have no reply, with or without their calls.
     releases_by_name: BTreeSet<Owner>,
-    /// The time of the newest `k`.
+    /// The time at which the server last confirmed a renewal.
     last_renewal: Option<Instant>,
 }
 
@@ -104,7 +112,7 @@ impl PendingRepeatables {
         self.put(owner, PendingRepeatable { key, call, sent });
     }
 
-    /// Adds an entry, unless nothing is left to wait for.
+    /// Adds an entry, unless it has neither a call nor a reply to wait for.
     fn put(&mut self, owner: Owner, entry: PendingRepeatable) {
         if let Some(deadline) = entry.next_deadline() {
             self.deadlines.insert((deadline, owner));
@@ -118,7 +126,7 @@ impl PendingRepeatables {
         Some(entry)
     }
 
-    /// Ends an unsent call.
+    /// Fails a call that this session has not sent.
     pub(super) fn fail(&mut self, owner: Owner, error: Error) {
         if let Some(call) = self.remove(owner).and_then(|entry| entry.call) {
             call.give_up(error);
@@ -190,7 +198,7 @@ impl PendingRepeatables {
                 request
             }
             Repeatable::Watch { after, .. } => {
-                // The end of the call's time is left for the answer.
+                // The server's wait ends 5 s before the call's, which leaves time for the reply.
                 let left = call
                     .deadline
                     .saturating_duration_since(now + RELEASE_TIMEOUT);
@@ -205,6 +213,8 @@ impl PendingRepeatables {
         };
         encode_request(&request, out);
         let mut overdue = patience.map_or(call.deadline + LATE_ANSWER_TIMEOUT, |third| now + third);
+        // A release by name must not arrive after its call has failed, so the session ends at the
+        // call's deadline.
         if let Request::Unstick(_) = request {
             self.releases_by_name.insert(owner);
             (overdue, patience) = (call.deadline, None);
@@ -217,7 +227,8 @@ impl PendingRepeatables {
         self.put(owner, entry);
     }
 
-    /// Ends the calls whose deadline has passed, and the session if an answer is overdue.
+    /// Fails the calls whose deadline has passed. Returns an error, which ends the session, if a
+    /// reply is overdue.
     pub(super) fn tick(&mut self, now: Instant) -> Result<(), DisconnectReason> {
         while let Some((deadline, owner)) = self.deadlines.first().copied() {
             if deadline > now {
@@ -229,7 +240,7 @@ impl PendingRepeatables {
                 call.give_up(Error::NoLeader);
             }
             if let Some(sent) = &mut entry.sent {
-                // A server that answers other renewals is only slow.
+                // A server that confirms other renewals is only slow, and keeps its connection.
                 let extended = self.last_renewal.zip(sent.patience);
                 let extended = extended.map(|(answered, patience)| answered + patience);
                 sent.overdue = extended.map_or(sent.overdue, |time| time.max(sent.overdue));
@@ -243,7 +254,8 @@ impl PendingRepeatables {
         Ok(())
     }
 
-    /// Takes the answer to the request with this owner and key.
+    /// Handles the reply to the request with this owner and key. A reply that fits no sent request
+    /// is a protocol error.
     pub(super) fn answer(
         &mut self,
         owner: Owner,
@@ -264,11 +276,12 @@ impl PendingRepeatables {
             self.last_renewal = Some(now);
         }
         self.releases_by_name.remove(&owner);
+        // Without a call, the request has already failed or moved to another session.
         let Some(call) = self.remove(owner).and_then(|entry| entry.call) else {
             return Ok(());
         };
         let is_repeat = call.may_be_done();
-        // A caller that is gone needs no answer.
+        // A caller that is gone needs no result.
         match (call.request, reply) {
             (Repeatable::Renew { reply, .. }, Reply::Renewed { lease_ms, .. }) => {
                 let length = Duration::from_millis((*lease_ms).into());
@@ -302,7 +315,8 @@ impl PendingRepeatables {
         Ok(())
     }
 
-    /// Ends the calls that are not to stay. The answers to those that were sent stay due.
+    /// Fails the calls that `stays` does not select, because the client is closed. The replies to
+    /// sent requests are still expected.
     pub(super) fn close_unless(&mut self, stays: impl Fn(&RepeatableCall) -> bool) {
         self.deadlines.clear();
         for (owner, mut entry) in std::mem::take(&mut self.entries) {
@@ -314,7 +328,7 @@ impl PendingRepeatables {
         }
     }
 
-    /// Returns all calls, to be tried elsewhere. The answers to those that were sent stay due.
+    /// Returns all calls, to be tried elsewhere. The replies to sent requests are still expected.
     pub(super) fn take_calls(&mut self, bytes_taken: u64) -> Vec<RepeatableCall> {
         self.deadlines.clear();
         let mut calls = Vec::new();
@@ -326,6 +340,7 @@ impl PendingRepeatables {
     }
 }
 
+/// Returns whether `reply` is of a kind that the server may send for `request`.
 fn is_answered_by(request: &Repeatable, reply: &Reply) -> bool {
     matches!(
         (request, reply),

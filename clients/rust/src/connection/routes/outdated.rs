@@ -1,18 +1,19 @@
-//! Finds the connections whose node still names a former leader.
+//! Finds the connections whose node still names a former leader, so that the routes avoid them.
 //!
-//! Handles: *a silent leader, when the client lists aliases.* An alias is a listed address of a
-//! node that announces another one. The client cannot tell which alias an announcement means, but
-//! it can compare announcements. When one connection changes from naming X to naming Y, all that
-//! still name X are *outdated*: they are not chosen, their announcements do not count, and their
-//! calls move. That includes the successor's own connection until it announces itself, so no early
-//! request costs that connection. A change between two listed addresses needs none of this.
+//! Handles: *a silent leader, when the client lists aliases.* An *alias* is a listed address of a
+//! node that the cluster announces under another address, such as `10.0.0.1:5225` for
+//! `node-1:5225`. The client cannot tell which alias an announcement means, but it can compare
+//! announcements. When one connection changes from naming X to naming Y, all that still name X are
+//! *outdated*: they are not chosen, their announcements do not count, and their calls move. That
+//! includes the successor's own connection until it announces itself, so no early request costs
+//! that connection. A change between two listed addresses needs none of this.
 //!
-//! Handles: *old news.* A lagging node can greet a new connection with a former leader, so the
-//! first announcement on a connection outdates nothing. A change can be late too, when leadership
-//! has already returned to X. So a connection stops being outdated when:
+//! Handles: *a stale announcement.* A lagging node can greet a new connection with a former leader,
+//! so the first announcement on a connection outdates nothing. A change can be late too, when
+//! leadership has already returned to X. So a connection stops being outdated when:
 //!
-//! - it announces anything;
-//! - another one announces X, and no connection that is up to date disagrees;
+//! - its node announces any leader;
+//! - another node announces X, and no connection that is up to date disagrees;
 //! - or calls have found no leader for `LEADER_TIMEOUT`, and its turn comes.
 //!
 //! It stays outdated when the connection that brought the news ends, as a follower's does with its
@@ -24,19 +25,23 @@ use tokio::time::Instant;
 use super::{KnownNode, NodeConnection, Routes, SessionMessage};
 
 impl Routes {
-    /// Compares an announcement of `address` by the node at `from` with the earlier ones.
+    /// Compares an announcement of `address` by the node at `from` with the earlier ones, and
+    /// updates which connections are outdated.
     pub(super) fn compare_announcement(&mut self, from: usize, address: &str, now: Instant) {
         let NodeConnection::Up(source) = &mut self.nodes[from].connection else {
             return;
         };
         source.is_outdated = false;
         let former = source.named.replace(address.to_owned());
+        // A change between two listed addresses needs no comparison: the routes find that leader.
         let is_news = |former: &String| {
             former != address && !(self.is_listed(former) && self.is_listed(address))
         };
         if let Some(former) = former.filter(is_news) {
             self.outdate(&former, now);
         }
+        // If every connection that is up to date names `address`, leadership has returned there,
+        // and the connections that still named it were right.
         let disagrees = |node: &KnownNode| {
             !node.is_outdated() && node.named().is_some_and(|named| named != address)
         };
@@ -54,6 +59,7 @@ impl Routes {
         self.nodes[index].is_outdated()
     }
 
+    /// Marks all connections that name the `former` leader as outdated, and moves their calls.
     fn outdate(&mut self, former: &str, now: Instant) {
         for node in &mut self.nodes {
             if node.named() == Some(former) && !node.is_outdated() {
@@ -87,6 +93,7 @@ impl KnownNode {
         }
     }
 
+    /// Returns the address in the node's last announcement on its current connection.
     fn named(&self) -> Option<&str> {
         match &self.connection {
             NodeConnection::Up(connected) => connected.named.as_deref(),
