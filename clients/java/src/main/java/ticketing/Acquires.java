@@ -21,10 +21,10 @@ import java.util.concurrent.ThreadLocalRandom;
  * token.
  */
 final class Acquires {
-    /** The maximum number of calls in progress. By default a server admits fewer from all its clients together. */
+    /** The maximum number of calls in progress. By default a server queues fewer for all its clients together. */
     private static final int ACQUIRES_MAX = 16_384;
 
-    /** The maximum ns for which a caller waits past its deadline, for a refusal that may be in flight. */
+    /** The maximum ns to wait for a refusal in flight, once the call's deadline and its request's wait have passed. */
     private static final long ROUND_TRIP_MAX = 500_000_000L;
 
     /** The ns by which a reply may be overdue, after its request's wait, before the session is closed. */
@@ -85,7 +85,7 @@ final class Acquires {
 
     /**
      * Handles an attempt that a session has just written. If the call waits longer than this request can
-     * ({@code isPartial}), it sets a timer for the end of the request's wait.
+     * ({@code isPartial}), it sets a timer for what follows: the next attempt, or a check that the reply has arrived.
      */
     void sent(Call.Acquire call) {
         if (!call.isPartial()) return;
@@ -118,7 +118,7 @@ final class Acquires {
         if (call.withdrawal != null) withdraw(call);
     }
 
-    /** Handles a reply that is a timeout, or a "busy" without a cause, which only protocol level 1 sends. */
+    /** Handles a timeout, or the "busy" reply of protocol level 1, which names no cause. */
     void notGranted(Call.Acquire call, AcquireState.Event reply) {
         if (reply == AcquireState.Event.TIMED_OUT && call.isPartial() && canRetry(call)) {
             // Only this request's wait has expired. The call's wait is longer.
@@ -273,7 +273,7 @@ final class Acquires {
             case FAIL_AUTH -> fail(call, new TicketingException(TicketingException.Reason.AUTH));
             case FAIL_INDETERMINATE -> fail(call, lostRequest(call, detail));
             case FAIL_UNSERVED -> fail(call, dispatcher.unserved());
-            // The caller has gone, and no reply is outstanding.
+            // The caller has gone, and the newest attempt is unsent or has ended.
             case FORGET -> {
                 withdrawIfOpen(call);
                 untrack(call);
@@ -302,7 +302,7 @@ final class Acquires {
         }
     }
 
-    /** Returns the error for an attempt whose connection was lost. It suggests retry if that would have helped. */
+    /** Returns the error for an attempt whose connection was lost. It suggests retry if that might have helped. */
     private TicketingException lostRequest(Call.Acquire call, String detail) {
         TicketingException lost = new TicketingException(TicketingException.Reason.INDETERMINATE, detail);
         if (call.request.options().retry() || isClosing) return lost;

@@ -58,10 +58,7 @@ final class Backlog {
         waiting.clear();
     }
 
-    /**
-     * Sends the next request from a timer. Sending it at once would change the dispatcher's queue, and a query can fail
-     * while the dispatcher iterates over that queue.
-     */
+    /** Sends the next request from a timer, so that the dispatcher is not re-entered while it is ending a query. */
     private void sendSoon() {
         if (!waiting.isEmpty()) time.after(0, this::sendNext);
     }

@@ -34,8 +34,8 @@ final class Candidacy extends Pending<Leadership> {
                     } else if (acquisition.isUsable(ticket)) {
                         answer.complete(new Leadership(ticket));
                     } else {
-                        // The process was paused as the grant arrived, and too little of the lease is left. An election
-                        // has no deadline, so give the grant back and queue again.
+                        // The process was paused as the grant arrived, and the lease has expired. An election has no
+                        // deadline, so give the grant back and queue again.
                         acquisition.abandon();
                         startAcquire();
                     }

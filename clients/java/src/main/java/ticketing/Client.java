@@ -27,8 +27,9 @@ import javax.net.ssl.SSLContext;
  * {@code ticketing-timer} is harmless, because that thread ends within 15 s.
  */
 public sealed class Client implements Locker, AutoCloseable permits MemoryClient {
-    // The methods here only start a call on the backend, which is either real servers or a table in memory. Each kind
-    // of call has its own class, such as Acquisition. Pending runs it, and undoes it if the caller goes away.
+    // Calls go to the backend, which is either real servers or a table in memory. A call that returns a ticket, a set
+    // or a leadership is a Pending, which undoes it if the caller goes away. Sticky handles sticky locks, and RunCall
+    // handles once().
     private final Backend backend;
     private final WarnedRuns warnedRuns = new WarnedRuns();
 
@@ -316,7 +317,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
         if (timeout.isNegative() || timeout.isZero()) {
             throw new IllegalArgumentException("timeout must be positive, not " + timeout);
         }
-        // No grant has token 0, so this release changes nothing. Only a leader replies to it.
+        // No grant has token 0, so this release changes nothing. A node that does not lead refuses it.
         Answers.await(backend.release(Session.READY_KEY, 0, TimeUnit.NANOSECONDS.convert(timeout)));
     }
 

@@ -23,14 +23,14 @@ import java.util.List;
  * </ul>
  *
  * <p>A false alarm would fail the calls that do not retry. So any received byte counts as a reply, and a server that is
- * only overloaded keeps its connection. Silence is counted in ticks, so a long pause of this process counts as only
- * one.
+ * still sending earlier replies keeps its connection. Silence is counted in ticks, so a long pause of this process
+ * counts as a single tick.
  */
 final class Heartbeat {
     /** The ns between two ticks, and so between two pings. The server drops waiters after 3 s of silence. */
     private static final long TICK = 500_000_000L;
 
-    /** The quiet ticks before a probe replaces a ping: 3 s. Probes are rare because each costs the leader a write. */
+    /** The quiet ticks before a probe replaces a ping: 3 s. Probes are rare because the leader must reply to each. */
     private static final int PROBE_AFTER_TICKS = 6;
 
     /** The quiet ticks before the first probe after an idle time, during which the connection may have died: 1 s. */

@@ -9,9 +9,9 @@ import java.util.Map;
  * The leases that a client holds, by key. They show when a call waits for a key that its own client holds. All methods
  * need the backend's lock.
  *
- * <p>Handles: a nested acquire of the same key, which is a deadlock because locks are not reentrant. The client logs a
- * warning, and adds a note to the timeout. It does not refuse the call, because the threads of one client may also take
- * turns with a key.
+ * <p>Handles: a nested acquire of the same key. Locks are not reentrant, so it waits for itself if either lock is
+ * exclusive. The client logs a warning, and adds a note to the timeout. It does not refuse the call, because the
+ * threads of one client may also take turns with a key.
  */
 final class Holdings {
     /** The ns that a call waits behind one lease before the warning. Threads that take turns rarely hold a key that long. */

@@ -162,7 +162,7 @@ final class Lease {
             if (released != null) return released;
             // An expiry before this moment is a loss, and no reply may hide it.
             boolean isLost = left() == 0;
-            // If left() has just signalled a loss, an unfinished lockAll has released all its keys, including this one.
+            // left() may have just signalled a loss to an unfinished lockAll, which then released this key too.
             if (released != null) return released;
             endLocally();
             if (!isLost && signalsRelease) loss.complete(Loss.RELEASED);
@@ -271,7 +271,7 @@ final class Lease {
         if (Math.min(renewalDueIn(), lostAt - backend.time.now()) <= LEASE_CHECK_INTERVAL) pollClock();
     }
 
-    /** Notes that the work starts now, so its first work budget counts from here. That is at least the margin. */
+    /** Counts the first work budget from now, when the work starts. It lasts at least as long as the margin. */
     void startFirstBudget(AcquireOptions options) {
         firstBudgetEnd = backend.time.read().since(heldSince) + Math.max(options.workBudget().toNanos(), grant.margin());
     }

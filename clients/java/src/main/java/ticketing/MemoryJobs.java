@@ -15,7 +15,7 @@ import java.util.regex.Pattern;
  * Results are the attributes that a server would reply with. All methods need the table's lock.
  */
 final class MemoryJobs {
-    /** A call this many seconds before a full minute already belongs to that minute, as on a server. */
+    /** A call up to this many seconds before a full minute already belongs to that minute, as on a server. */
     private static final int EARLY_SECONDS_MAX = 15;
 
     /** The schedules that a server accepts in place of five fields. */

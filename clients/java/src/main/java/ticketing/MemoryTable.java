@@ -122,7 +122,7 @@ final class MemoryTable extends Backend {
                 || call.isLasting() && failures.peek() == TicketingException.Reason.BUSY) {
             failures.remove();
         }
-        // A full queue refuses no immediate try, which does not wait, and no call that would retry until it fits.
+        // A full queue refuses a call, unless it is an immediate try, which never waits, or would retry until it fits.
         boolean isFull = stateOf(call.key).waiters.size() >= WAITERS_MAX && !request.isImmediate() && !call.isLasting();
         if (!failures.isEmpty() || isFull) {
             TicketingException.Reason reason = failures.isEmpty() ? TicketingException.Reason.BUSY : failures.remove();
@@ -187,8 +187,8 @@ final class MemoryTable extends Backend {
             return CompletableFuture.failedFuture(Cause.HELD_BY_NAME.exception());
         }
         if (named != null && own != null && own.limit < named.limit) {
-            // The name got the key in a less strict mode while this call waited for its short grant. The acquire starts
-            // over, and the check above then refuses it.
+            // The name got the key in a less strict mode between this call's short grant and its conversion. The
+            // acquire starts over, and the check above then refuses it.
             free(key, own.grant.token());
             return CompletableFuture.failedFuture(Cause.ENDED.exception());
         }

@@ -51,8 +51,8 @@ final class NameRelease {
     }
 
     /**
-     * Handles a lookup without a token. Two refusals mean that there is nothing to release: the name does not hold the
-     * key ({@code ENDED}), or holds it under another identity ({@code HELD_BY_NAME}). Anything else is an error.
+     * Handles a lookup that failed. Two refusals mean that there is nothing to release: the name does not hold the key
+     * ({@code ENDED}), or holds it under another identity ({@code HELD_BY_NAME}). Anything else is an error.
      */
     private CompletableFuture<ReleaseOutcome> lookUpFailed(Throwable failure) {
         if (lookUp.isCancelled()) return CompletableFuture.failedFuture(failure);

@@ -74,7 +74,7 @@ final class Renewer {
         return Math.min(lease.grant.renewalInterval(), lease.grant.remaining(start) / 2) - now.since(start);
     }
 
-    /** Returns whether a renewal has been tried, and none has succeeded since. */
+    /** Returns whether a renewal has been tried, and none has succeeded since. It is false after {@link #stop}. */
     boolean isUnanswered() {
         return !isStopped && triedAt != null;
     }

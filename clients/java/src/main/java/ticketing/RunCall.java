@@ -15,7 +15,7 @@ import java.util.concurrent.TimeoutException;
 
 /**
  * One call of {@link Client#once}, which runs in its caller's thread. A <i>job</i> is a key, a <i>run</i> is one
- * occurrence of it, such as tonight's backup, and the cluster keeps a <i>record</i> of each run that has ended.
+ * occurrence of it, such as tonight's backup, and its <i>record</i> on the cluster makes later callers skip it.
  * {@link #perform} takes these steps:
  *
  * <ol>
@@ -150,7 +150,7 @@ final class RunCall {
         log.warned(begun.attributes().get("warning"));
         if (begun.record() != null) return begun;
         isUnfinished = recordsStart;
-        // Check again, because the begin itself may have waited through an outage.
+        // A call that only peeked fails here. So does one that became too late while its begin waited for a leader.
         if (isTooLate()) {
             String message = "the call waited longer than a run is remembered (" + rememberSeconds + " s), so "
                     + key + "@" + name.id() + " may have run already";
@@ -173,9 +173,9 @@ final class RunCall {
     }
 
     /**
-     * Does the work, and records how it ended. Work that was told to stop is not recorded, so that a standby repeats
-     * it. That is so after an interrupt, after the loss of the lock, and if the work throws after the client was
-     * closed.
+     * Does the work, and records how it ended. No outcome is recorded after an interrupt, after the loss of the lock,
+     * or if the work throws after the client was closed. A standby then repeats the run, unless it is at-most-once and
+     * so already recorded as started.
      */
     private <T, E extends Exception> OnceResult<T> runAndRecord(Ticket ticket, Locker.Work<T, E> work)
             throws E, InterruptedException {

@@ -6,8 +6,8 @@ import java.util.Objects;
 import java.util.concurrent.ThreadLocalRandom;
 
 /**
- * Decides which run a call of {@link Client#once} belongs to. Callers that arrive at the same id share one run. Exactly
- * one of an id, a period and a schedule is set, and the others are null or 0.
+ * Decides which run a call of {@link Client#once} belongs to. Calls that get the same id belong to the same run.
+ * Exactly one of an id, a period and a schedule is set, and the others are null or 0.
  *
  * <p>The client names a run by its id or period itself. A schedule goes to the leader, so that the libraries of all
  * languages agree on its <i>ticks</i>, the times at which it fires.

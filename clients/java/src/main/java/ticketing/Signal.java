@@ -12,9 +12,9 @@ import java.util.function.BooleanSupplier;
 
 /**
  * Passes the loss of a {@link Ticket} or a {@link TicketSet} to the program, and tracks whether the program has seen
- * it. Their {@code close()} throws for a loss only if the program has not, because one that knows of the loss has dealt
- * with it. So every result that can reveal a loss passes through here: a check, a renewal, and the future from
- * {@code lost()}.
+ * it. Their {@code close()} throws for a loss only if the program has not seen it, because a program that knows of the
+ * loss has dealt with it. So every result that can reveal a loss passes through here: a check, a renewal, and the
+ * future from {@code lost()}.
  *
  * <p>Users may cancel or complete such a future, so they cannot all share one. But a loop that only polls
  * {@code lost().isDone()} must not fill the heap, so a future without callbacks is handed out again.

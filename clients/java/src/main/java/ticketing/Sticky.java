@@ -10,9 +10,9 @@ import java.util.concurrent.CompletableFuture;
  * <p>An acquire first tries to extend a grant that the name already has. If there is none, it waits for an ordinary
  * <i>short grant</i> of 10 s, and then <i>converts</i> that into the sticky one.
  *
- * <p>The short grant handles a caller that dies or is interrupted while it waits: it leaves a lease of 10 s behind, and
- * not one of days. Abandoning the short acquire is always safe, because a withdrawal names the call's {@link Claim},
- * which a converted grant no longer has.
+ * <p>The short grant handles a caller that dies or is interrupted while it waits: at worst it leaves a lease of 10 s
+ * behind, and not one of days. Abandoning the short acquire is always safe, because a withdrawal names the call's
+ * {@link Claim}, which a converted grant no longer has.
  */
 final class Sticky {
     private static final Duration SHORT_LEASE = Duration.ofSeconds(10);

@@ -12,7 +12,7 @@ import java.util.concurrent.RunnableScheduledFuture;
 import java.util.stream.BaseStream;
 
 /**
- * Finds the work that is still outstanding in the value that the work of {@code withLock} or {@code once} has returned.
+ * Examines the result of the work in {@code withLock} or {@code once}, and finds the parts that may not have run yet.
  * {@link LeaseWatch} uses it before the lock is released. There are two kinds:
  *
  * <ul>

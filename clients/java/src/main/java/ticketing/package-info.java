@@ -1,7 +1,7 @@
 // For people who change this library. docs/internals/LIBRARIES.md explains the design that all libraries share, and
 // lists the file for each step. This comment covers only what is special in Java.
 //
-// Each client has one lock: the monitor of its Backend, which is the Dispatcher or the MemoryTable. It guards the
+// Each client has one main lock: the monitor of its Backend, which is the Dispatcher or the MemoryTable. It guards the
 // state of all calls, sessions and leases. Callers, socket threads and timers take it for a few steps, and never block
 // or run users' code while they hold it. Internal futures are completed under that lock, and their callbacks run at
 // once. So completing one can start or end other calls, and a loop that does so usually iterates over a copy.
