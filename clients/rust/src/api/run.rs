@@ -1,7 +1,8 @@
-//! Running a job once: acquire its key, begin, work, and finish. A *run* is one execution of a job,
-//! and its *record* on the server shows that it is done. The *runner* is the caller that holds the
-//! job's key. It sends two *steps*: the *begin* asks whether the run has a record, and the *finish*
-//! writes one. With a limit on attempts, the begin already writes the record.
+//! Running a job once: acquire its key, begin, work, and finish. A *run* is one occurrence of a
+//! job, such as tonight's backup, and its *record* on the server makes other callers skip it. The
+//! *runner* is the caller that holds the job's key. It sends two *steps*: the *begin* asks whether
+//! the run has a record, and the *finish* writes one. With a limit on attempts, the begin already
+//! writes the record.
 //!
 //! Handles: a runner that has lost the key and records its run over its successor's. The server
 //! checks the runner's grant in each step. A finish writes the record and releases the key in one
@@ -11,9 +12,10 @@
 //! has passed, a missing record proves nothing, so the call fails without doing the work.
 //!
 //! Handles: work that ends during an outage, and would be repeated. Its finish is resent for at
-//! least ten minutes, whatever is left of the lease. That is safe, because the cluster refuses a
-//! finish whose grant has ended. Work that ended after the loss sends none. The finish runs in a
-//! task of its own, so it survives the cancellation of its call for [`FINISH_GRACE`].
+//! least ten minutes, however little is left of the lease. That is safe, because the cluster
+//! refuses a finish whose grant has ended. Work that ended after the lock was lost sends no finish.
+//! The finish runs in a task of its own, so it survives the cancellation of its call for
+//! [`FINISH_GRACE`].
 //!
 //! Handles: work that fails because a shutdown has closed its client, and that a standby would then
 //! skip as done. Such a run gets no record, and its key is released.

@@ -203,7 +203,7 @@ impl<C: Carrier> Attempts<'_, C> {
         let is_definitive = matches!(failure.error, Error::Timeout)
             || failure.refusal == Some(Cause::Forbidden)
             || !self.claim.has_open_attempt();
-        // A temporary error would have been retried, so the real cause is the close.
+        // A closing client cannot try again, so it reports the close instead of a temporary error.
         let is_closed = self.carrier.is_closing() && failure.error.is_temporary();
         failure.error = match state {
             RetryState::Once => return failure,

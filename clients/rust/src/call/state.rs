@@ -7,14 +7,15 @@
 //! - A request may move to another connection in only two cases: no byte of it was sent
 //!   ([`AcquireState::Unsent`]), or the server refused it together with its whole session.
 //! - Once a byte may have been sent ([`AcquireState::MaybeSent`]), only a reply is definitive.
-//!   After a deadline, a dropped future or a lost connection, the caller gets `Indeterminate`.
+//!   After a deadline, a dropped future or a lost connection, the outcome is unknown, and a caller
+//!   that still waits gets `Indeterminate`.
 //! - On a slow connection, the server's timeout is still in transit when the caller's deadline
 //!   passes. So the caller waits for one more round trip ([`AcquireState::Late`]). In this time it
 //!   can only learn that it does not have the lock: a grant that arrives then is released.
-//! - A request whose caller is gone ([`AcquireState::Abandoned`]) stays on its connection, and
-//!   still gets a reply. A grant is released, and a refusal ends the request. If neither arrives in
-//!   time, the session is closed, which removes the request from the server's queue. While other
-//!   calls use the session, that happens only after the request's own wait has expired.
+//! - A request whose caller is gone ([`AcquireState::Abandoned`]) stays on its connection, to await
+//!   its reply. A grant is released, and a refusal ends the request. If neither arrives in time,
+//!   the session is closed, which removes the request from the server's queue. While other calls
+//!   use the session, that happens only after the request's own wait has expired.
 //! - If the request has a claim and its caller retries ([`AcquireState::Replaceable`]), it is
 //!   abandoned as soon as another node leads. The caller then sends its next attempt, which is a
 //!   new request. An unwanted grant with a claim is never released by its token, but left to

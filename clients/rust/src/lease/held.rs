@@ -2,8 +2,8 @@
 //!
 //! The *deadline* is the end of the lease on the client's clock. The *lost signal* tells the work
 //! to stop, and comes one *notice* before the deadline (the other libraries call that the margin).
-//! With a lease of 30 s and a notice of 10 s, the lease is lost 20 s after the last renewal was
-//! sent.
+//! With a lease of 30 s and a notice of 10 s, the lease is lost 20 s after the last successful
+//! renewal was sent.
 //!
 //! Handles: a holder that got the lost signal and then finds its lock valid again, because a late
 //! renewal arrived. Every read and every extension first checks, under one mutex, whether the lease
@@ -16,9 +16,9 @@
 //! that long.
 //!
 //! Handles: a healthy holder that stalls, and loses a lock that it could still renew. A job or an
-//! election without a work budget has a *default notice*, which is meant for an outage. So it
-//! applies only once a renewal has been tried without success. That time is counted in ticks, so a
-//! stall counts as one tick. The deadline itself always applies.
+//! election without a stated work budget has a *default notice*, which is meant for an outage. So
+//! it applies only once a renewal has been tried without success. That time is counted in ticks, so
+//! a stall counts as one tick. The deadline itself always applies.
 //!
 //! Handles: work that blocks the thread of its renewals, and checks the lease between its steps. No
 //! renewal is ever tried for it, so a [check](HeldLease::check) applies the default notice at once.
@@ -109,7 +109,7 @@ pub(crate) struct HeldLease {
 
 struct LeaseState {
     /// The time at which this state was locked. One reading serves for all that follows, because
-    /// reading the clocks is the largest cost of a short block.
+    /// reading the clocks is the largest cost of a short call of `run`.
     now: ClockReading,
     /// The lease as it was granted or last renewed.
     validity: LeaseValidity,

@@ -5,8 +5,9 @@
 //! `node-1:5225`. The client cannot tell which alias an announcement means, but it can compare
 //! announcements. When one connection changes from naming X to naming Y, all that still name X are
 //! *outdated*: they are not chosen, their announcements do not count, and their calls move. That
-//! includes the successor's own connection until it announces itself, so no early request costs
-//! that connection. A change between two listed addresses needs none of this.
+//! includes the new leader's own connection until that node announces itself. An earlier request
+//! would be refused, which would end the connection. A change between two listed addresses needs
+//! none of this.
 //!
 //! Handles: *a stale announcement.* A lagging node can greet a new connection with a former leader,
 //! so the first announcement on a connection outdates nothing. A change can be late too, when
@@ -16,9 +17,9 @@
 //! - another node announces X, and no connection that is up to date disagrees;
 //! - or calls have found no leader for `LEADER_TIMEOUT`, and its turn comes.
 //!
-//! It stays outdated when the connection that brought the news ends, as a follower's does with its
-//! refusal. The rule is safe because it only chooses among open connections, and moves only the
-//! calls that any change of leader moves.
+//! A connection stays outdated when the one that announced Y ends, as a follower's does when it
+//! refuses a request. The rule is safe because it only chooses among open connections, and moves
+//! only the calls that any change of leader moves.
 
 use tokio::time::Instant;
 
