@@ -1,9 +1,9 @@
 package ticketing
 
-// This file runs one acquire call against real servers. The call draws a claim, and makes attempts (call_attempt.go)
-// until one is granted or a failure is final. An attempt is open if it was sent and no reply has refused it. If the
-// call fails with an open attempt, it withdraws the claim: it asks the leader to end whatever the claim holds or waits
-// for.
+// This file runs one acquire call against real servers. The call draws a claim, which is a random secret, and makes
+// attempts under it (call_attempt.go) until one is granted or a failure is final. An attempt is open if it was sent and
+// no reply has refused it. If the call fails with an open attempt, it withdraws the claim: it asks the leader to end
+// whatever the claim holds or waits for.
 
 import (
 	"context"
@@ -29,15 +29,18 @@ type claim struct {
 	isUnwanted bool
 	// isWithdrawing is true while a withdrawal is in progress, so that no second one starts.
 	isWithdrawing bool
-	// mayUseBacklog is true if a release or withdrawal that gets no reply continues in the backlog.
+	// mayUseBacklog is true if a release or withdrawal that gets no reply continues in the backlog, which repeats it in
+	// the background (call_backlog.go).
 	mayUseBacklog bool
 	// wasBacklogged is true once a release or withdrawal has been added to the backlog.
 	wasBacklogged bool
 }
 
 // acquire runs one call. If it returns an error, any grant that the call may have got is ended in the background. The
-// exception is a grant at level 1 whose reply was lost: that has no claim, and stays until its lease expires.
+// exception is a grant from an old server, at protocol level 1, whose reply was lost: that has no claim, and stays
+// until its lease expires.
 func (c *connections) acquire(ctx context.Context, r request) (grant, error) {
+	// The backlog is for calls with Retry, except those for a sticky lock (r.holder) or for Once (r.isJob).
 	claim := &claim{key: r.key, mayUseBacklog: r.retries && r.holder == "" && !r.isJob}
 	if _, err := rand.Read(claim.id[:]); err != nil {
 		return grant{}, fmt.Errorf("no random bytes for a claim: %w", err)
@@ -78,6 +81,8 @@ func (c *connections) makeAttempts(ctx context.Context, r request, claim *claim)
 		// the key, and a forbidden or invalid call fails in each of its attempts. If a sticky lock's name already holds
 		// the key, the call continues by name, and the claim is withdrawn.
 		isFinal := err == ErrTimeout || err == ErrForbidden || err == errHeldByName || errors.Is(err, ErrInvalidInput)
+		// The outcome is unknown if an attempt may still hold the key. An error that promises that nothing is held
+		// (IsDefinitive) would then be false.
 		isUnknown := isLost || claim.openAttempts > 0 && !isFinal
 		if isUnknown && IsDefinitive(err) {
 			return grant{}, unknownOutcome(err)
@@ -88,6 +93,7 @@ func (c *connections) makeAttempts(ctx context.Context, r request, claim *claim)
 		}
 		return grant{}, err
 	}
+	// A try is a call with a Wait of 0. Even with Retry, it waits neither for a busy server nor for new credentials.
 	waitsAndRetries := r.retries && !r.isTry
 	for refusals := 0; ; {
 		session, err := c.route(ctx, r.deadline, need{isLevel4: r.needsLevel4, awaitsCredentials: waitsAndRetries})
@@ -99,12 +105,15 @@ func (c *connections) makeAttempts(ctx context.Context, r request, claim *claim)
 		case err == nil:
 			return granted, nil
 		case err == errRefused || err == errRepeat:
+			// The node refused the session, another node now leads, or the call's wait is longer than one request's.
 			continue
 		case err == errRefusedInQueue:
-			// Make another attempt if there is time left. Otherwise the call has timed out.
+			// The attempt had waited in a leader's queue, and was dropped without a grant. Make another attempt if
+			// there is time left. Otherwise the call has timed out.
 			wasQueued, err = true, ErrTimeout
 		case waitsAndRetries && err == ErrAuth:
-			// The auth token may be in rotation. route waits for a new one, unless the credentials have never worked.
+			// The auth token may have been changed on the servers, with the new one still to be read from its file.
+			// route waits for that, unless the credentials have never worked.
 		case r.retries && err == ErrIndeterminate:
 			// The attempt may have been granted. Under a claim, the next attempt replaces that grant.
 			isLost = isLost || !isClaimed

@@ -15,8 +15,8 @@ import (
 )
 
 // repeatMargin is how long before the end of a request's wait the next attempt is sent. One request can wait 255 s, so
-// a call with a longer wait makes an attempt every 250 s. Each takes over the previous one's place in the server's
-// queue.
+// a call with a longer wait makes an attempt every 255 - 5 = 250 s. Each takes over the previous one's place in the
+// server's queue.
 const repeatMargin = 5 * time.Second
 
 var (
@@ -94,6 +94,7 @@ func (s *session) sendAttempt(owner uint64, r request, claim *claim) *attempt {
 	}
 	attempt.isPartial = !r.isTry && r.deadline.After(attempt.waitEndsAt)
 	s.attempts[owner] = attempt
+	// An old node gets the request without the claim, from sendUnclaimed. Any other node gets it here.
 	if !s.sendUnclaimed(attempt, wait, owner) {
 		attempt.claim = claim
 		claim.attempts++
@@ -106,7 +107,8 @@ func (s *session) sendAttempt(owner uint64, r request, claim *claim) *attempt {
 	return attempt
 }
 
-// awaitResult waits for the attempt's result, until the wait expires, ctx ends or the client closes.
+// awaitResult waits for the attempt's result, until the wait expires, ctx ends or the client closes. It leaves through
+// acceptResult if it has received a result, and through stopWaiting if it gives up.
 func (s *session) awaitResult(ctx context.Context, owner uint64, attempt *attempt) (grant, error) {
 	c := s.backend
 	// isRepeated is true if the next attempt takes over shortly before this one's wait expires. That needs a claim.
@@ -175,6 +177,7 @@ func (s *session) stopWaiting(owner uint64, attempt *attempt, err error) error {
 				c.giveBack(result.grant)
 			}
 		case errRefused, errRefusedInQueue, errRepeat:
+			// These ask for another attempt, but the caller has stopped waiting, so err stands.
 		default:
 			return result.err
 		}
@@ -211,6 +214,7 @@ func (s *session) handleGrant(token, owner uint64, key string, waited time.Durat
 	s.removeAttempt(owner, attempt)
 	granted := attempt.grant(token, attempt.sentAt)
 	granted.claim = attempt.claim
+	// A single server among several addresses shares no locks with the others, so its grant must not be used.
 	if err := s.singleServerError(); err != nil {
 		attempt.markNotGranted()
 		s.giveBackHere(granted)
@@ -218,7 +222,8 @@ func (s *session) handleGrant(token, owner uint64, key string, waited time.Durat
 		return
 	}
 	if attempt.isLate {
-		// If the call continues under its claim, the next attempt replaces this grant, so it must not be withdrawn.
+		// Give the grant back if it has no claim, or if its call has ended. A call that continues under its claim
+		// replaces the grant with its next attempt, and a withdrawal would end that attempt too.
 		if attempt.claim == nil || attempt.claim.isUnwanted {
 			s.backend.giveBack(granted)
 		}
@@ -244,8 +249,8 @@ func (s *session) handleAcquireRefusal(owner uint64, key string, cause refusalCa
 	} else if cause != causeRepeated {
 		s.handleNotGranted(owner, key, refusal(cause))
 	} else if attempt := s.takeAttempt(owner, key); attempt != nil {
-		// The server refused a repeat because the claim already holds the key or waits for it. So the attempt stays
-		// open.
+		// The server refused a repeat because the claim already holds the key or waits for it. So the attempt still
+		// counts in openAttempts, and a call that fails withdraws its claim.
 		attempt.report(ErrIndeterminate)
 	}
 }
@@ -294,12 +299,14 @@ func (attempt *attempt) report(err error) {
 // outcomeWithoutReply returns the error of an attempt whose session ends before its reply has arrived. text is the
 // server's reason, for endUnknown.
 func (s *session) outcomeWithoutReply(attempt *attempt, reason endReason, text string) error {
-	// If a release that was sent after this attempt has been answered, the node was leading and had queued the attempt.
+	// answeredUpTo is when the newest answered release or withdrawal was sent. If that was after this attempt, the node
+	// was leading and had queued the attempt.
 	wasQueued := s.answeredUpTo.after(attempt.sentAt)
 	switch reason {
 	case endRefused, endNotLeading:
-		// The attempt was not granted. If its call has time left, it moves to another session. Otherwise the call
-		// fails, and only a wait in a leader's queue justifies ErrTimeout, which says that others held the lock.
+		// The node refused the session, so the attempt was not granted. If its call has time left, it moves to another
+		// session. Otherwise (isOver) the call fails, and only a wait in a leader's queue justifies ErrTimeout, which
+		// says that others held the lock.
 		isOver := attempt.isLate && !attempt.isPartial
 		switch {
 		case isOver && wasQueued:

@@ -1,7 +1,8 @@
 package ticketing
 
-// This file keeps the backlog: the releases and withdrawals of calls with Retry that got no reply in their first 5 s.
-// runRelease adds them, and background goroutines repeat them until a leader replies.
+// This file keeps the backlog: the releases and withdrawals of calls with Retry that got no reply in their first 5 s. A
+// withdrawal asks the leader to end whatever a failed acquire call holds or waits for. It names the call by its claim,
+// a random secret. runRelease adds these requests, and background goroutines repeat them until a leader replies.
 
 import (
 	"context"
@@ -24,8 +25,8 @@ const (
 // Handles: a key that stays locked for the rest of its lease, because its holder finished during an outage. Each
 // request names its call's claim, so however late it arrives, it cannot end another call's grant.
 //
-// Sticky locks and runs do not use the backlog, because a late release could overtake a run's finish, and the record
-// would be lost. Close does not wait for the backlog's replies.
+// Sticky locks and runs do not use the backlog, because a late release could overtake the step that records a run of
+// Once. That step needs the grant, so the record would be lost. Close does not wait for the backlog's replies.
 type backlog struct {
 	waiting []backlogEntry
 	// senders counts the goroutines that run drainBacklog. Each has one request in flight.

@@ -9,7 +9,8 @@ package ticketing
 //   - The rest of the file has the backend's calls, such as release and renew. They build queries and interpret the
 //     replies.
 //
-// Frames are identified by their op, a letter. connection_wire.go lists them.
+// A claim is the random secret of one acquire call, by which a later request names that call's grant. Frames are
+// identified by their op, a letter. connection_wire.go lists them.
 
 import (
 	"context"
@@ -31,6 +32,8 @@ var (
 
 // A query describes a request that is safe to repeat on any node.
 type query struct {
+	// need has the conditions for finding a session: whether the query needs protocol level 4, is still sent while the
+	// client closes (outlastsClose), and waits for new credentials if the old ones fail (awaitsCredentials).
 	need
 	key string
 	// token is set for a release by token alone. Its reply has no owner id, so it is matched by token and key.
@@ -77,13 +80,15 @@ func withdrawalQuery(claim *claim, token uint64) query {
 
 // stepQuery returns the request for a step of a sticky lock or a run.
 func stepQuery(s step) query {
-	// These steps end a run or begin a release by name, so a closing client still sends them.
+	// A closing client still sends the steps that end a run (stepFinish and stepRetry), and the look-up that begins a
+	// release by name.
 	outlastsClose := s.kind == stepFinish || s.kind == stepRetry || s.kind == stepLookUp
 	q := query{
 		need: need{isLevel4: true, hasClaim: s.claim != nil, outlastsClose: outlastsClose, awaitsCredentials: true},
 		key:  s.key, replyOp: 'S', timeout: releaseAnswerTimeout, attributes: s.attributes,
 		frame: func(out []byte, owner uint64) []byte { return appendStep(out, owner, s) },
 	}
+	// The reply is a sticky grant ('S'), or the result of a run's step ('U').
 	if s.kind.isOfRun() {
 		q.replyOp = 'U'
 	}
@@ -114,6 +119,9 @@ type queryResult struct {
 
 // runQuery sends a query to whichever node leads, until it gets a reply or the deadline passes. After an error, only
 // wasSent is set in the result.
+//
+// Each try finds a session, sends the query, and waits. Two errors lead to another try: errRefused, which means that
+// this one was not executed, and errRepeat, which means that it may have been.
 func (c *connections) runQuery(ctx context.Context, deadline time.Time, q query) (queryResult, error) {
 	defer c.use()()
 	// Close interrupts a query, unless the query outlasts it, as a release does. A nil channel is never ready.
@@ -125,8 +133,8 @@ func (c *connections) runQuery(ctx context.Context, deadline time.Time, q query)
 	defer timer.Stop()
 	for wasSent, hadLeader := false, true; ; {
 		if q.needsContact && hadLeader {
-			// The time to find a leader restarts only if the last try reached one, so refusals by followers cannot
-			// extend it.
+			// A user's watch gets contactTimeout to find a leader. That time restarts only if the last try reached a
+			// leader (hadLeader), so refusals by followers cannot extend it.
 			deadline = time.Now().Add(contactTimeout)
 		}
 		session, err := c.route(ctx, deadline, q.need)
@@ -280,6 +288,8 @@ func (s *session) handleQueryReply(r reply) {
 		// In the reply to a step of a run, the record's label may follow the key.
 		key, _, _ = strings.Cut(key, " ")
 	}
+	// A reply fits if it has the query's key, and is the expected reply or a refusal ('b'). The reply to a poll ('h')
+	// must also announce at most holdersMax holders.
 	if sent == nil || sent.key != key || r.op != sent.replyOp && r.op != 'b' || r.op == 'h' && r.detail > holdersMax {
 		s.end(endProtocol, "")
 		return
@@ -355,6 +365,7 @@ func (c *connections) release(g grant, isLost bool) (ReleaseOutcome, error) {
 func (c *connections) releaseName(ctx context.Context, key, holder string, token uint64) (ReleaseOutcome, error) {
 	lookUp := stepQuery(step{kind: stepLookUp, grant: grant{key: key}, name: holder})
 	found, err := c.runQuery(context.Background(), time.Now().Add(releaseTimeout), lookUp)
+	// The reply is either the name's sticky grant ('S'), with its token in found.second, or a refusal with a cause.
 	switch cause := refusalCause(found.detail); {
 	case err != nil:
 		// A look-up releases nothing, so the error is definitive even if the request was sent.
@@ -410,19 +421,20 @@ func (c *connections) step(ctx context.Context, deadline time.Time, s step) (ste
 		if refusalCause(result.detail) == causeEnded {
 			return stepAnswer{}, errEnded
 		}
-		// A busy server has not checked what an earlier try did, so the outcome stays unknown. Any other refusal is
-		// definitive.
+		// A server that is busy for the moment (isPassing) has not checked what an earlier try did, so the outcome
+		// stays unknown. Any other refusal is definitive.
 		err = refusal(refusalCause(result.detail))
 		result.wasSent = result.wasSent && isPassing(err)
 	}
-	// Naming a run changes nothing, so its error is always definitive.
+	// If a try may have been executed, the outcome is unknown. The exception is stepNameRun, which only asks for the id
+	// of a scheduled run, and changes nothing.
 	if err != nil && result.wasSent && s.kind != stepNameRun {
 		return stepAnswer{}, unknownOutcome(err)
 	} else if err != nil {
 		return stepAnswer{}, err
 	}
-	// The last byte of the reply's header is 1 if the state is durable. For a run, the byte before it is 1 if there is
-	// a record.
+	// result.detail has the flags of the reply. Its low byte is 1 if the server's state survives a restart. For a run,
+	// the next byte is 1 if there is a record. For a sticky lock, result.second is the token.
 	done := stepAnswer{attributes: result.replyAttributes, isVolatile: byte(result.detail) == 0 && s.kind != stepNameRun}
 	done.StickyGrant = StickyGrant{result.second, Forever, result.replyAttributes.slot(s.limit)}
 	_, done.label, _ = strings.Cut(result.body, " ")
@@ -435,11 +447,12 @@ func (c *connections) step(ctx context.Context, deadline time.Time, s step) (ste
 }
 
 // runRelease runs a release or a withdrawal for up to releaseTimeout. If no reply comes, it passes the query to the
-// backlog where that is allowed. It logs every failure.
+// backlog where that is allowed, which keeps repeating it in the background (call_backlog.go). It logs every failure.
 func (c *connections) runRelease(q query) (ReleaseOutcome, error) {
 	result, err := c.runQuery(context.Background(), time.Now().Add(releaseTimeout), q)
 	switch {
 	case err != nil && result.wasSent:
+		// No reply came, and the request may have been executed. This case and the next continue below the switch.
 		err = &causedError{ErrIndeterminate, err}
 	case err != nil:
 	case result.op == 'b': // a refusal
@@ -516,5 +529,6 @@ func (c *connections) holders(ctx context.Context, p poll) (listing, error) {
 	if err == nil && result.op == 'b' {
 		err = refusal(refusalCause(result.detail))
 	}
+	// result.second is the version of the holders.
 	return listing{result.second, result.holders}, err
 }

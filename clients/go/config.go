@@ -231,8 +231,8 @@ func (c Config) checked() (Config, error) {
 	}
 	c.AuthToken = append([]byte(nil), c.AuthToken...)
 	c.TLS = c.TLS.Clone()
-	// A token or authorities that are set win over their file until they are refused, because a program may have
-	// changed what ConfigFromEnv read.
+	// Read each file only if its value is still missing, because a program may have replaced the token or the
+	// authorities that ConfigFromEnv read. If that value is refused later, the file is read after all.
 	var err error
 	if len(c.AuthToken) == 0 {
 		err = c.readTokenFile()
@@ -243,8 +243,8 @@ func (c Config) checked() (Config, error) {
 	if err != nil {
 		return c, &causedError{ErrInvalidInput, err}
 	}
-	// Following is the default only where TLS verifies the leader. Otherwise an attacker could choose where the client
-	// connects.
+	// The client follows the leader if FollowLeader is set. Without NoFollow, it also does so where TLS verifies the
+	// leader. Following is no default elsewhere, because an attacker could choose where the client connects.
 	c.FollowLeader = c.FollowLeader || !c.NoFollow && c.TLS != nil && !c.TLS.InsecureSkipVerify
 	if c.Logger == nil {
 		c.Logger = noLogger{}

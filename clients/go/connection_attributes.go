@@ -17,9 +17,11 @@ const (
 	timeMax = 253_402_300_799
 	// detailsFlag only asks for the attributes of the reply. Any other attribute has that effect too.
 	detailsFlag attributes = "+details\n"
-	// retryFlag makes the finish of a failed run write no record, so that the next caller repeats the run.
+	// retryFlag is for the last step of a failed run of Once. That step then writes no record, so that the next caller
+	// repeats the run.
 	retryFlag attributes = "+retry\n"
-	// peekFlag makes the begin of a run only ask whether the run has a record.
+	// peekFlag is for the first step of a run. That step then only asks whether the run has a record, and does not
+	// begin it.
 	peekFlag attributes = "+peek\n"
 )
 

@@ -34,7 +34,7 @@ const (
 	// pauseMax is the limit of that doubling.
 	pauseMax = 3200 * time.Millisecond
 	// pauseInUseMax is the maximum pause while a call is pending or a ticket is held, unless the client is well
-	// connected.
+	// connected, which means to the leader and to most of the configured nodes.
 	pauseInUseMax = 200 * time.Millisecond
 	// workingAfter is the age at which a connection counts as one that worked, even if it has served no request.
 	workingAfter = 5 * time.Second
@@ -78,7 +78,8 @@ func (c *connections) keepConnected(node *connector) {
 	// failures counts the dials since the last connection that worked. logged is the text of the last logged failure.
 	failures, logged := 0, ""
 	// isStale is true if the token file and the CA file must be read again: after the credentials have failed, and
-	// before the first dial to a followed leader, which may come long after the client read the files.
+	// before the first dial to a leader whose address was learned from an announcement. That dial may come long after
+	// the client read the files. Such an address has an index beyond the configured ones.
 	for isStale := node.index >= len(c.config.Addresses); c.running.Err() == nil; {
 		if isStale {
 			// A file that is being replaced may be missing or empty. The old value then stays.
@@ -105,8 +106,9 @@ func (c *connections) keepConnected(node *connector) {
 		if hasWorked {
 			failures, logged = 0, ""
 		}
-		// A node that stays down gets one warning. A refusal gets none, because it is part of every change of leader.
-		// Nor does a connection that the heartbeat has replaced.
+		// Warn only of a failure that differs from the last one, so that a node that stays down gets one warning. Two
+		// failures are always debug messages: a refusal (ErrNoLeader), which is part of every change of leader, and a
+		// connection that the heartbeat has replaced.
 		log := c.config.Logger.Debug
 		if failure.Error() != logged && failure != ErrNoLeader && failure != errReplaced {
 			log = c.config.Logger.Warn
@@ -119,7 +121,8 @@ func (c *connections) keepConnected(node *connector) {
 	}
 }
 
-// waitToRedial pauses before the next dial. failures and share are as for pause.
+// waitToRedial pauses before the next dial. failures is the number of failures in a row, and share is a random number
+// from 0 to 1.
 //
 // It sleeps in steps of at most pauseInUseMax, and stops early if the client has been in use, so that a lease never
 // runs out during a long pause. A client that is well connected takes the whole pause, because thousands of holders
@@ -131,6 +134,7 @@ func (c *connections) waitToRedial(node *connector, failures int, share float64)
 			return
 		}
 		c.mu.Lock()
+		// The client is in use if a call or a ticket exists now, or if one began during this pause.
 		isUrgent := (c.uses > 0 || c.usedAt.After(started)) && !c.routes.isWellConnected()
 		c.mu.Unlock()
 		if isUrgent {
@@ -211,6 +215,7 @@ func describe(err error) string {
 // dial makes an authenticated connection to the connector's address. It resolves the name each time, because a node
 // that moves gets another IP address.
 func (c *connector) dial(ctx context.Context) (result dialResult) {
+	// isMute is set as soon as plain TCP connects. It stays set only if the dial then fails.
 	var hasConnected atomic.Bool
 	defer func() { c.isMute.Store(hasConnected.Load() && result.err != nil) }()
 	// This cannot fail, because isAddress has checked the address.
@@ -285,10 +290,11 @@ func reset(conn net.Conn) {
 }
 
 // isTLSFault reports whether err means that the other end does not speak TLS, or that its certificate is not accepted.
-// A network error may be temporary, so it does not count.
+// That is assumed for every error except a network error, a closed connection and a cancellation.
 func isTLSFault(err error) bool {
 	var network net.Error
-	// Nor does a closed connection count: a full or stopping server closes it, and so does a proxy without a backend.
+	// A network error may be temporary. So may a closed connection: a full or stopping server closes it, and so does a
+	// proxy without a backend.
 	isEOF := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 	return !isEOF && !errors.As(err, &network) && !errors.Is(err, context.Canceled)
 }
@@ -314,6 +320,7 @@ func authenticate(conn net.Conn, authToken []byte) (time.Duration, []byte, endRe
 			if isChallenge {
 				roundTrip := time.Since(started)
 				_, err = conn.Write(proof(authToken, challenge))
+				// endLost counts only if the write has failed.
 				return roundTrip, rest, endLost, "", err
 			}
 			reason, text := handshakeFailure(string(line))

@@ -3,14 +3,14 @@ package ticketing
 // This file detects dead peers on a session, in two independent ways. Its timers take the lock mu of the connections,
 // and all other methods need it to be held.
 //
-// While an attempt or a watch waits on the server, the session ticks every 500 ms:
+// While an attempt, which is one acquire request, or a watch waits on the server, the session ticks every 500 ms:
 //
 //   - A ping shows the server that the client is alive, and has no reply. Without pings, each queued acquire of a
 //     frozen client would be granted, and block its key for a lease.
 //   - A probe shows the client that the connection is alive, which matters when a firewall has forgotten it without a
 //     reset. After 3 s of silence the session repeats its hello, the request for the node's protocol level. A server at
 //     level 4 replies at once, without a commit and whatever the identity's rights. After 5 s more, the connection is
-//     replaced. At level 1 the probes of level1.go do this job.
+//     replaced. At level 1, the release of token 0 that level1.go sends each second does this job.
 //   - A false alarm would fail the calls that do not retry. So any received byte counts as a reply, and an overloaded
 //     server keeps its connection. Silence is counted in ticks, so a pause of this process counts as only one.
 //
@@ -67,15 +67,17 @@ func (s *session) scheduleKeepAlive() {
 	})
 }
 
-// replaceIfSilent ends the session if no byte arrives within ticksLeft ticks, and the session is then still idle and
-// outdated.
+// replaceIfSilent is the second step of that check. It ends the session if no byte arrives within ticksLeft ticks, and
+// the session is then still idle and outdated.
 func (s *session) replaceIfSilent(ticksLeft int) {
 	switch {
 	case !s.isSilent:
 	case ticksLeft > 0:
 		s.afterKeepAliveTick(func() { s.replaceIfSilent(ticksLeft - 1) })
 	case s.isIdle() && s.backend.routes.nodes[s.index].isOutdated:
-		// Keep the other connections. They work, and a new dial could fail if a name server has failed with the leader.
+		// Unlike foundDead, replace only this connection. Another one has announced the new leader, so the network
+		// works. And if the old leader's machine also ran the name server, a connection that is closed now could not be
+		// dialled again.
 		s.end(endReplaced, "")
 	}
 }
@@ -118,6 +120,7 @@ func (s *session) beforeAcquire() {
 // startHeartbeat starts the ticks, unless they are running. It is called for a request whose reply may take long.
 func (s *session) startHeartbeat() {
 	if !s.isTicking {
+		// Start the count at 4 of 6, so that the first probe comes after 2 ticks.
 		s.isTicking, s.quietTicks = true, probeAfterTicks-firstProbeAfterTicks
 		time.AfterFunc(tickInterval, s.tick)
 	}
@@ -134,10 +137,12 @@ func (s *session) tick() {
 	}
 	switch s.quietTicks++; {
 	case s.quietTicks >= probeAfterTicks+answerTicks:
+		// The probe was sent when the count was 6, and has had its 10 ticks.
 		s.backend.foundDead(s)
 		return
 	case s.quietTicks == probeAfterTicks:
-		// This hello is not tracked as a query, because the session accepts an offer of a level at any time.
+		// The probe is a hello, which is encoded as a release of token 0. The session need not remember that it awaits
+		// the reply, because it accepts an offer of a level at any time.
 		s.output = appendRelease(s.output, 0, helloKey)
 		s.wake()
 	case s.isPinging:

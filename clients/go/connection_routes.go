@@ -4,7 +4,9 @@ package ticketing
 // events with their times, and calls choose. A node is identified by its index in routes.nodes.
 //
 // A node announces the leader that it knows, after the handshake and at each change. A node is configured if its
-// address is in the client's list, and followed if the client has learned the address from an announcement.
+// address is in the client's list, and followed if the client has learned the address from an announcement. A node
+// serves once it has replied from its lock table, as a leader does. A node that does not lead refuses a request, which
+// ends its connection.
 
 import "time"
 
@@ -56,7 +58,8 @@ type routes struct {
 	// leaderlessSince is the time since which there has been no session to a leader. It is zero while there is one.
 	leaderlessSince time.Time
 	// searchingSince is when a call first found no leader after connections became outdated. Their leaderTimeout starts
-	// no earlier. Otherwise a client that was idle would begin with the silent node.
+	// no earlier. Otherwise it could pass while the client is idle, and the next call might first try the former
+	// leader, which may have fallen silent.
 	searchingSince time.Time
 	// isCluster is true once a node has announced a leader, or replied that it does not lead.
 	isCluster bool
@@ -77,7 +80,7 @@ type node struct {
 	leader int
 	// refused is true if the node has refused a request, and has neither announced itself nor served since.
 	refused bool
-	// isDue is true if the node is tried without waiting for an announcement, because the leader has fallen silent.
+	// isDue is true if the node is tried without waiting for an announcement, because a renewal is overdue: see hurry.
 	isDue bool
 	// named is the address in the last announcement on this connection. A refusal that names the leader sets
 	// announcement and leader, but not named.
@@ -158,8 +161,8 @@ func (r *routes) stopFollowing(index int) bool {
 	return true
 }
 
-// isOtherNode reports whether address is surely not the node at index. A configured address may be another name of a
-// followed one.
+// isOtherNode reports whether address is surely not the node at index, because it belongs to another entry of nodes.
+// The exception is a configured node and a followed address, which may be two names of one server.
 func (r *routes) isOtherNode(index int, address string) bool {
 	other := r.find(address)
 	return other != none && other != index && (other < r.configured || index >= r.configured)
@@ -207,15 +210,20 @@ func (r *routes) hurry() {
 }
 
 // compareAnnouncement compares an announcement by the node source with the earlier ones, and returns the sessions that
-// it makes outdated. It is called before leaderAnnounced.
+// it makes outdated. Each announcement is handled in two steps: first here, by the text of its address, and then in
+// leaderAnnounced, which picks the leader.
 func (r *routes) compareAnnouncement(source int, address string, now time.Time) (outdated []*session) {
 	former := r.nodes[source].named
 	r.nodes[source].named, r.nodes[source].isOutdated = address, false
 	areListed := r.isConfigured(r.find(former)) && r.isConfigured(r.find(address))
+	// Suppose that this connection now names another leader than before. If both addresses are configured,
+	// leaderAnnounced can simply switch to the new one. Otherwise the client must avoid the connections that still name
+	// the former one.
 	if former != "" && former != address && !areListed {
 		outdated = r.outdate(former, now)
 	}
-	// If no current connection names another leader, the outdated ones that name this address were right after all.
+	// A connection is current unless it is outdated. If all current ones that name a leader agree on this address, the
+	// outdated ones that name it were right after all.
 	for _, n := range r.nodes {
 		if !n.isOutdated && n.named != "" && n.named != address {
 			return outdated
@@ -264,8 +272,9 @@ func (r *routes) leaderAnnounced(source int, address string, now time.Time) int 
 	if leader == source {
 		n.refused = false
 	}
-	// Keep a working route until a followed address is connected. It may be an unreachable alias of the node that
-	// serves.
+	// The announced node becomes the leader, unless it has refused a request, is outdated, or is unproven. Unproven is
+	// a followed address that is not connected yet, while another route works. That address may be an unreachable alias
+	// of the node that serves.
 	isUnproven := n.session == nil && !r.isConfigured(leader) && r.isLeaderKnown()
 	if !n.refused && !n.isOutdated && !isUnproven {
 		r.served, r.leader = none, leader
@@ -298,7 +307,8 @@ func (r *routes) markServed(index int) {
 }
 
 // choose returns the session for the next request. If there is none, it returns the time at which to call it again, or
-// a zero time if only an event can change the result.
+// a zero time if only an event can change the result. It prefers the announced leader, then the node that last served,
+// and then any connected node whose turn has come.
 func (r *routes) choose(now time.Time) (*session, time.Time) {
 	// With one address there is nothing to choose, so no announcement is awaited.
 	if len(r.nodes) == 1 && r.isConnected() {
@@ -348,10 +358,13 @@ func (r *routes) eligibleAt(n *node) time.Time {
 	if n.isDue {
 		return n.connectedAt
 	}
-	// isLeaderUnknown is true if waiting is unlikely to bring an announcement that names a configured node.
+	// isLeaderUnknown is true if waiting is unlikely to bring an announcement that names a configured node. The wait is
+	// then short. Before this node's first announcement, that is so unless some node has shown that this is a cluster.
 	isLeaderUnknown := !r.isCluster
 	if n.announcement > 0 {
-		// A followed address does not count: it may be unreachable from here, and an alias of a configured one.
+		// Once this node has announced a leader, the wait is long only if that leader, or the one that the client has
+		// chosen, is a configured node. A followed address does not count: it may be unreachable from here, and an
+		// alias of a configured one.
 		isLeaderUnknown = !r.isConfigured(n.leader) && !r.isConfigured(r.leader)
 	}
 	if isLeaderUnknown {
@@ -382,9 +395,11 @@ func (r *routes) announcedLeader() int {
 			continue
 		}
 		if leader := &r.nodes[n.leader]; leader.session == nil || leader.refused || leader.isOutdated {
+			// The announced node cannot take requests now.
 			continue
 		}
 		isOwn := n.leader == source
+		// A node's announcement of itself beats one of another node. Between two of the same kind, the newer wins.
 		if isOwn && !isBestOwn || isOwn == isBestOwn && n.announcement > bestAnnounced {
 			best, bestAnnounced, isBestOwn = n.leader, n.announcement, isOwn
 		}

@@ -6,7 +6,8 @@ package ticketing
 // whether it may have been executed.
 //
 // A hello is the request that asks a node for its protocol level. Only the leader serves the other requests, from its
-// lock table. Any other node refuses the whole session instead.
+// lock table. Any other node refuses the whole session instead. An attempt is one acquire request, and a query is a
+// request that is safe to repeat, such as a renewal. The owner id in a request is repeated in its reply.
 
 import (
 	"net"
@@ -83,20 +84,22 @@ type session struct {
 	// order in which it decides, so an attempt that is still unanswered had not been granted by then.
 	answeredUpTo reading
 	heartbeat
-	// level1Probe is the timer for the next probe of level1.go, or nil.
+	// level1Probe is the timer for the release of token 0 that is sent each second while an acquire waits at level 1
+	// (level1.go), or nil.
 	level1Probe *time.Timer
 
 	// isLevel4 is true once the node has offered that level. Until then it gets only the frames of level 1.
 	isLevel4 bool
 	// hasOffered is true once the node has offered any level.
 	hasOffered bool
-	// isGreeted is true once a hello has been sent. moveRequests clears it.
+	// isGreeted is true once a hello has been sent. moveRequests clears it, so that the next request sends another.
 	isGreeted bool
 	// queries has all other unanswered queries by their owner id.
 	queries map[uint64]*sentQuery
 	// attributes are those of the reply that is arriving, or being handled.
 	attributes attributes
-	// listing is the poll whose holders are arriving, or nil.
+	// listing is the poll whose reply is arriving, or nil. A poll asks for a key's holders, and each holder comes in a
+	// frame of its own.
 	listing *sentQuery
 	// watches counts the unanswered polls. It includes abandoned ones, because the server's limit counts them too.
 	watches int
@@ -196,7 +199,8 @@ func (s *session) handleReplies(input []byte) []byte {
 	return input
 }
 
-// handleReply passes one reply to its handler. connection_wire.go lists the ops.
+// handleReply passes one reply to its handler. connection_wire.go lists the ops. In a grant, r.number is the token,
+// r.second the owner id, and r.detail the milliseconds that the request waited.
 func (s *session) handleReply(r reply) {
 	// The holders of a poll must follow its reply directly, and may appear nowhere else.
 	if (r.op == 'e') != (s.listing != nil) {
@@ -208,14 +212,15 @@ func (s *session) handleReply(r reply) {
 		s.backend.credentialsAccepted(s.index)
 	}
 	switch r.op {
-	case 'H':
+	case 'H': // an offer of a protocol level
 		s.handleLevel(r.detail)
 		return
 	case 'A': // a grant at level 1
 		s.handleGrant(r.number, r.second, r.body, 0)
-	case 'g':
+	case 'g': // a grant
 		s.handleGrant(r.number, r.second, r.body, time.Duration(r.detail)*time.Millisecond)
 	case 'T': // a timeout
+		// A single server among several addresses is a mistake in the settings, which is reported instead.
 		err := s.singleServerError()
 		if err == nil {
 			err = ErrTimeout
@@ -230,11 +235,11 @@ func (s *session) handleReply(r reply) {
 		} else {
 			s.handleAcquireRefusal(r.number, r.body, refusalCause(r.detail))
 		}
-	case 'k', 'd', 'h', 'S', 'U':
+	case 'k', 'd', 'h', 'S', 'U': // a renewal, a withdrawal or release by name, a poll, a sticky grant, a run's step
 		s.handleQueryReply(r)
-	case 'e':
+	case 'e': // one holder
 		s.handleHolder(Holder{Token: r.number, Label: r.body})
-	case 'R', 'N':
+	case 'R', 'N': // "released", "not current"
 		s.handleReleaseReply(r)
 	case 'L': // an announcement of the leader
 		s.hasAnnounced = true
@@ -245,7 +250,7 @@ func (s *session) handleReply(r reply) {
 		s.backend.moved(s.index, r.body)
 		s.endAsRefused()
 		return
-	case 'E':
+	case 'E': // an error
 		s.handleError(r.body)
 		return
 	}
@@ -281,7 +286,8 @@ func (s *session) handleLevel(level uint32) {
 		hello.report(nil)
 	}
 	if !s.hasOffered && level < 4 {
-		// Only a leader answers this, which is what isNegotiated waits for.
+		// The first offer is low, and may come from a follower. Only a leader answers this release, which is what
+		// isNegotiated waits for.
 		s.sendQuery(releaseQuery(readyKey, 0))
 	}
 	s.hasOffered, s.isLevel4 = true, s.isLevel4 || level >= 4
@@ -332,7 +338,8 @@ func (s *session) endAsLost() {
 // attempts stay here, because this node may have granted them. A call that retries under a claim also makes its next
 // attempt, which would replace such a grant.
 func (s *session) moveRequests() {
-	// If a stale announcement leads back here, a new hello finds out whether this node is silent.
+	// An old announcement may make the routes choose this session again. It then sends a new hello, whose timeout
+	// closes the connection if the node has fallen silent.
 	s.isGreeted = false
 	for _, attempt := range s.attempts {
 		if attempt.retries && attempt.claim != nil {
@@ -352,6 +359,7 @@ func (s *session) end(reason endReason, text string) {
 	close(s.ended)
 	s.cancelKeepAlive()
 	isRefused := reason == endRefused || reason == endNotLeading || reason == endAuth
+	// Reset the connection if it has an acquire or a release by name (q.holder) that the server could still execute.
 	if !isRefused && (len(s.attempts) > 0 || s.hasQuery(func(q *sentQuery) bool { return q.holder != "" })) {
 		// After a plain close the kernel keeps sending. So after an outage, when their calls have long ended, an
 		// acquire could be granted, and a release by name could end a grant that the name has acquired again.

@@ -29,8 +29,8 @@ func (s *session) singleServerError() error {
 		"cluster", s.backend.connectors[s.index].address)
 }
 
-// giveBackHere releases a grant on this session only. On another single server, the same token might be another
-// holder's. The caller holds the lock mu of the connections.
+// giveBackHere releases a grant that no caller will receive. Unlike giveBack, it uses this session only. On another
+// single server, the same token might be another holder's. The caller holds the lock mu of the connections.
 func (s *session) giveBackHere(g grant) {
 	q := releaseQuery(g.key, g.token)
 	if g.claim != nil {

@@ -4,7 +4,8 @@ package ticketing
 // depends on the op, a body and a newline. Each append function encodes one kind of request. decode reads any reply
 // into the same struct, and layout lists the replies' ops.
 //
-// The owner in a request is an id that the client picks, and that the reply repeats.
+// The owner in a request is an id that the client picks, and that the reply repeats. A claim is the random secret of
+// one acquire call. A step is a request about a sticky lock, which belongs to a holder name, or about a run of Once.
 
 import (
 	"bytes"
@@ -124,7 +125,7 @@ func appendStep(out []byte, owner uint64, s step) []byte {
 		s.token, s.lasts = specialFormToken, time.Second
 		copy(claim[:], bytes.Repeat([]byte{0xff}, len(claim)))
 	case s.kind == stepNameRun:
-		// Naming a run needs no grant, so any claim that is not zero will do.
+		// This step only asks for the id of a scheduled run. It needs no grant, so any claim that is not zero will do.
 		claim[0] = 1
 	case s.claim != nil:
 		claim = s.claim.id
@@ -161,7 +162,8 @@ func appendWatch(out []byte, wait uint8, owner, version uint64, key string) []by
 }
 
 // layout returns the size of a reply's header, and the maximum size of its frame. Both are 0 for an unknown op. A
-// header has up to three numbers of 8 bytes, and then a shorter one.
+// header has up to three numbers of 8 bytes, and then a shorter one. For example, the 20 bytes of a grant are its
+// token, its owner, and 4 bytes for the time that it waited.
 func layout(op byte) (header, frameMax int) {
 	switch op {
 	case 'A': // a grant at level 1
@@ -210,6 +212,7 @@ func decode(buffer []byte) (reply, int, error) {
 	}
 	// The header may contain newlines, so the search begins after it.
 	end := bytes.IndexByte(frame[body:], '\n')
+	// A frame is too long if its newline lies beyond the limit, or is still missing there.
 	if end < 0 && len(frame) > frameMax || body+end > frameMax {
 		return reply{}, start, fmt.Errorf("a frame is too long")
 	}

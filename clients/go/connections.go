@@ -27,7 +27,8 @@ const (
 	// releaseTimeout is the time for which a release is tried, over new connections if necessary.
 	releaseTimeout = 5 * time.Second
 
-	// noChallenge is the hint for an address whose connector has isMute set.
+	// noChallenge is the hint for an address that accepts TCP connections, but does not begin the handshake. Its
+	// connector has isMute set.
 	noChallenge = "accepted the connection but sent no challenge: it may expect TLS (set TICKETING_CA), " +
 		"this may be the wrong port, or the server is full or frozen"
 )
@@ -83,8 +84,9 @@ type connections struct {
 type need struct {
 	// isLevel4 is true if the request needs protocol level 4, as all but a plain acquire and a release by token do.
 	isLevel4 bool
-	// hasClaim is true for a request under a claim that a leader has seen. The cluster is then at level 4, so a new
-	// leader that offers less is about to offer level 4 too, and the request waits for that.
+	// hasClaim is true for a request that names a claim, the secret of an acquire call, which a leader has seen. The
+	// cluster is then at level 4, so a new leader that offers less is about to offer level 4 too, and the request waits
+	// for that.
 	hasClaim bool
 	// outlastsClose is true for requests that are sent even while the client closes: a release, a withdrawal, and those
 	// of a running job.
@@ -188,7 +190,8 @@ func (c *connections) close() {
 		close(c.closing)
 		c.notify()
 	}
-	// A grant may be in flight to an abandoned attempt. Closing before it arrives would leave the lock held.
+	// A grant may be in flight to an attempt whose caller has stopped waiting. Closing before it arrives would leave
+	// the lock held. Such replies get lateAnswerTimeout, and calls in progress get the longer releaseTimeout.
 	for c.calls > 0 || c.hasUnansweredAttempts() {
 		left := lateAnswerTimeout - time.Since(started)
 		if c.calls > 0 {
@@ -234,9 +237,11 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 		ctxErr := contextError(ctx)
 		c.mu.Lock()
 		now := time.Now()
+		// Without a session, until is the time at which the routes may offer one, or zero if only an event can help.
 		session, until := c.routes.choose(now)
 		if session != nil {
-			// The first request on a session sends the hello, and all requests wait until the node's level is known.
+			// The first request on a session sends the hello, which asks for the node's protocol level. All requests
+			// wait until that level is known.
 			if session.greet(); !session.isNegotiated() {
 				session = nil
 			}
@@ -256,7 +261,8 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 				err = nil
 			}
 		case n.isLevel4 && !session.isLevel4:
-			// The leader is too old for this request. With hasClaim, its level is about to rise, so wait for that.
+			// The leader is too old for this request, which therefore fails. With hasClaim the level is about to rise,
+			// so the request first waits for that, until its deadline.
 			if session = nil; !n.hasClaim || !now.Before(deadline) {
 				err = ErrUnsupported
 			}
@@ -278,8 +284,10 @@ func (c *connections) route(ctx context.Context, deadline time.Time, n need) (*s
 
 // waitsDespite reports whether a request keeps waiting although permanentFailure has returned this failure.
 func (c *connections) waitsDespite(n need, failure error) bool {
-	// A malformed frame that ended a call must not end its withdrawal too, because the next connection may work. And
-	// credentials that have worked before may be in rotation, so the connectors may soon read new ones.
+	// Two kinds of request keep waiting. The first is a level-4 request that outlasts a close, such as a withdrawal. If
+	// a malformed frame has ended an acquire, its withdrawal may still succeed on the next connection. The second
+	// awaits credentials, after a failure of credentials that have worked before. Their files may have been replaced,
+	// and the connectors read them again.
 	return n.outlastsClose && n.isLevel4 || n.awaitsCredentials && c.wasAccepted && isCredentialFault(failure)
 }
 
@@ -292,14 +300,16 @@ func (c *connections) credentialsAccepted(index int) {
 	c.wasAccepted, c.connectors[index].credentialFault = true, nil
 }
 
-// obstacle returns a fault in the settings that may explain the loss of a lock, or nil.
+// obstacle returns a fault in the settings that may explain the loss of a lock, or nil. A ticket adds it to the error
+// of its loss.
 func (c *connections) obstacle() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.misconfiguration()
 }
 
-// outage returns the reason why no leader takes the pending acquires, or nil if one does.
+// outage returns the reason why no leader takes the pending acquires, or nil if one does. Once uses it to warn of a job
+// that waits for a leader.
 func (c *connections) outage() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -322,7 +332,9 @@ func (c *connections) outage() error {
 }
 
 // misconfiguration returns an error if the leader is outside the list of addresses, or if the credentials have failed.
+// Unlike permanentFailure, it only explains a failure, and never ends a wait.
 func (c *connections) misconfiguration() error {
+	// noLeaderError returns the bare ErrNoLeader unless it can explain that the leader is outside the list.
 	if err := c.noLeaderError(); err != ErrNoLeader {
 		return err
 	}
@@ -370,6 +382,7 @@ func (c *connections) unservedError() error {
 	for _, connector := range c.connectors {
 		if connector != nil && connector.failure != nil {
 			isReached = isReached || connector.failure == ErrNoLeader
+			// This sets unknown if a server gave a reason that this client does not know.
 			errors.As(connector.failure, &unknown)
 			causes = append(causes, fmt.Sprintf("%s: %v", connector.address, connector.failure))
 		}
@@ -411,8 +424,10 @@ func (c *connections) permanentFailure() error {
 		switch {
 		case connector == nil:
 		case connector.failure == nil:
+			// This address is connected, or its first dial is still in progress.
 			return nil
 		case connector.failure == ErrAuth || errors.Is(connector.failure, ErrProtocol) && found == nil:
+			// ErrAuth wins over any other fault. Otherwise the first one counts. ErrTLS matches ErrProtocol too.
 			found = connector.failure
 		}
 	}
@@ -430,8 +445,8 @@ func (c *connections) leaderAnnounced(source int, address string) {
 	if address != c.referredTo {
 		c.referredTo = ""
 	}
-	// A session that this announcement makes outdated (see routes) may be dead, so its requests move and the heartbeat
-	// checks it.
+	// The announcement may make other sessions outdated: they still name the leader that source has just stopped naming
+	// (see routes). Such a session may be dead, so its requests move and the heartbeat checks it.
 	for _, outdated := range c.routes.compareAnnouncement(source, address, time.Now()) {
 		outdated.moveRequests()
 		outdated.scheduleKeepAlive()
@@ -449,6 +464,7 @@ func (c *connections) moved(source int, address string) {
 	c.follow(address)
 	c.dialLeader(c.routes.moved(source, address, time.Now()))
 	c.moveToNewLeader(former, source)
+	// Warn if the client may not dial this leader, unless the last warning was for the same address.
 	if !c.config.FollowLeader && c.routes.find(address) == none && address != c.unfollowed {
 		c.unfollowed = address
 		// The logger may block, or call the client, so it must not run under mu.

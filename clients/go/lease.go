@@ -7,7 +7,12 @@ package ticketing
 // before the deadline, so that the work has time to stop. With a renewed lease of 30 s and the default margin of 10 s,
 // a lock counts as lost 20 s after its last renewal. A loss is final, because the work may already have acted on it.
 //
-// A block is the work of WithLock, and a job is the work of Once.
+// The work budget is the time that the work needs to finish a step or to stop. The margin of a renewed lock is that
+// budget, by default a third of the lease, but at most half of the lease and of the caller's maximum hold. A lock that
+// is not renewed has no margin.
+//
+// A block is the work of WithLock, and a job is the work of Once. A reading is a moment on the clocks that leases are
+// counted on (lease_clock.go).
 
 import (
 	"context"
@@ -28,7 +33,8 @@ type grant struct {
 	workBudget time.Duration
 	// since is the start of the lease on the client's clock. It is never later than the start on the server.
 	since reading
-	// claim is nil for a MemoryClient, and at protocol level 1.
+	// claim is the secret of the acquire call, which renewals and the release name. It is nil for a MemoryClient, and
+	// at protocol level 1.
 	claim *claim
 	// limit is the number of holders that the call accepted, itself included. It is 1 for an exclusive lock.
 	limit uint16
@@ -73,7 +79,7 @@ type holding struct {
 	loss error
 	// cancelWork is set while the work of WithLock or Once runs.
 	cancelWork func(cause error)
-	// isCapped is true once the server reported the identity's maximum hold.
+	// isCapped is true once the server has shortened a renewal, because the client's identity has a maximum hold.
 	isCapped bool
 	// wasRenewedByHand is true once the program's own call of Renew has succeeded.
 	wasRenewedByHand bool
@@ -138,19 +144,24 @@ func (t *holding) deadlineIn() time.Duration {
 // until the deadline. The caller has mu.
 func (t *holding) marginIn(deadlineIn time.Duration) time.Duration {
 	marginIn := deadlineIn - t.grant.margin
-	// Work that fits into its budget must be able to finish. With a MaxHold of 10 s and a WorkBudget of 8 s, the margin
-	// is 5 s, but the signal comes only after 8 s. That is safe, because nothing has failed at a maximum hold, and the
-	// grant of a block or a job had a full budget left when it arrived.
+	// In a block or a job, and at a maximum hold, the margin begins no earlier than one budget after the start of the
+	// work, unless the deadline comes first. So work that fits into its budget can finish. With a MaxHold of 10 s and a
+	// WorkBudget of 8 s, the margin is half of the hold, which would mean a signal after 5 s. It comes after 8 s
+	// instead. That is safe, because nothing has failed at a maximum hold, and the grant of a block or a job had a full
+	// budget left when it arrived.
 	if t.grant.margin > 0 && t.grant.workBudget > marginIn && (t.grant.isBlock || t.isAtMaxHold()) {
 		marginIn = longer(marginIn, t.grant.workBudget-readClocks().since(t.workSince))
 	}
 	return shorter(marginIn, deadlineIn)
 }
 
-// signalIn returns the time until the library gives the lost signal by itself. That is marginIn, except that with the
-// default margin an overdue renewal first gets its try: see firstTryLeft. The caller has mu.
+// signalIn returns the time until the library gives the lost signal by itself. That is marginIn, with one exception. A
+// process that was paused may wake inside the margin without having tried to renew. With the default margin, the signal
+// then waits for one try: see firstTryLeft. The program's own checks, such as Err, use marginIn and do not wait. The
+// caller has mu.
 func (t *holding) signalIn(deadlineIn time.Duration) time.Duration {
 	marginIn := t.marginIn(deadlineIn)
+	// The try lasts at most one renewal interval, so it cannot matter while the margin is further away.
 	if t.grant.hasDefaultMargin && marginIn < t.grant.renewalInterval() {
 		return longer(marginIn, t.firstTryLeft(deadlineIn))
 	}
@@ -180,8 +191,8 @@ func (t *holding) remainingUntil(lostIn func(deadlineIn time.Duration) time.Dura
 	if t.isAtMaxHold() {
 		t.end(ErrMaxHold)
 	} else if obstacle := t.client.backend.obstacle(); obstacle != nil && t.triedAt != (reading{}) {
-		// A fault in the settings explains the loss only if a renewal was tried. After a pause of this process, none
-		// was.
+		// obstacle is a fault in the settings, such as a refused auth token. It explains the loss only if a renewal was
+		// tried (triedAt). A process that was paused until now has tried none.
 		t.end(&causedError{ErrLeaseOver, obstacle})
 	} else {
 		t.end(ErrLeaseOver)
@@ -216,9 +227,9 @@ func (t *holding) end(loss error) {
 
 func (t *holding) logLoss(loss error) {
 	details := []any{"key", t.grant.key, "token", t.grant.token, "error", loss}
-	// Suggest Options.Renew only where it would help. A block always asks for renewal, so it lacks it only on a server
-	// that would refuse the option. A program that renews by hand wants a stall to end its lock, and automatic renewal
-	// would prevent that.
+	// Suggest Options.Renew only if a lease expired that nothing renewed, and that was not a block's. A block always
+	// asks for renewal, so it lacks it only on a server that would refuse the option. A program that renews by hand
+	// wants a stall to end its lock, and automatic renewal would prevent that.
 	if loss == ErrLeaseOver && !t.grant.renews && !t.grant.isBlock && !t.wasRenewedByHand {
 		details = append(details, "remedy", renewRemedy)
 	}
@@ -259,8 +270,9 @@ func (t *holding) releaseOnce() (release *pendingRelease, isFirst bool) {
 //
 // Handles: work that ends in time, and whose release is delayed by an outage until the lease has expired. The server
 // then replies "not current" whether or not the lock was held throughout the work, so the reply is no proof of a loss.
-// Only the lease counts here. The server keeps the grant through the lost signal and the caller's maximum hold, so an
-// earlier "not current" still means that someone else ended the grant.
+// The outcome is then Over, which leaves that open. This applies only once the lease itself has expired. Until then the
+// server keeps the grant, even past the lost signal and the caller's maximum hold, so "not current" means that someone
+// else ended it.
 func (t *holding) releaseHeld(isExpired bool) (ReleaseOutcome, error) {
 	outcome, err := t.client.backend.release(t.grant, isExpired)
 	if outcome == NotCurrent && t.isExpired() {

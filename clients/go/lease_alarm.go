@@ -1,6 +1,7 @@
 package ticketing
 
-// This file has the timer that wakes a ticket for its renewals and its lost signal.
+// This file has the timer that wakes a ticket for its renewals, and for the signal that its lock is lost. A reading is
+// a moment on the clocks that leases are counted on.
 //
 // Go's timers stop while the machine sleeps, but the lease keeps running on the server. So once a second, one sweep for
 // the whole process reads the clocks of lease_clock.go, which count sleep on Linux, and corrects the timers that are

@@ -1,6 +1,7 @@
 package ticketing
 
-// This file reads the two clocks of a reading (lease_clock.go) on Linux. Package time offers neither, so it makes the
+// This file reads, on Linux, the two clocks that leases are counted on (lease_clock.go). The boot clock continues while
+// the machine sleeps, and no time daemon changes the speed of the raw one. Package time offers neither, so it makes the
 // system call itself.
 
 import (

@@ -3,9 +3,10 @@ package ticketing
 // This file renews a ticket's lease, automatically or when the program calls Renew. It also watches the ticket's key,
 // to notice a release by force. The ticket's alarm drives the automatic parts, through scheduleCheck in lease.go.
 //
-// With a lease of 30 s, the lost signal comes 20 s after the last renewal. The next renewal is due after a third of
-// that time, which leaves two thirds to find a new leader. Renewal stops at a maximum hold, which is the caller's or
-// the identity's limit on the whole time that a lock is held.
+// The lost signal tells the work to stop. It comes one margin before the lease ends, and the default margin is a third
+// of the lease. So with a lease of 30 s, the signal comes 20 s after the last renewal. The next renewal is due after a
+// third of those 20 s, which leaves two thirds to find a new leader. Renewal stops at a maximum hold, which is the
+// caller's or the identity's limit on the whole time that a lock is held.
 
 import (
 	"context"
@@ -27,8 +28,9 @@ type renewal struct {
 	lasts  time.Duration
 }
 
-// afterRenewal returns the grant with the start of its lease moved, so that the lease ends when the renewal does. A
-// renewal never shortens a lease.
+// afterRenewal returns the grant with the start of its lease moved, so that the lease ends when the renewal does. If
+// the lease is 30 s and the renewal promises only 10 s, the start is put 20 s before the renewal was sent. A renewal
+// never shortens a lease.
 func (g grant) afterRenewal(r renewal) grant {
 	if since := r.sentAt.add(r.lasts - g.lease); since.after(g.since) {
 		g.since = since
@@ -99,7 +101,8 @@ func (t *holding) maxHoldLeft() time.Duration {
 
 // isAtMaxHold reports whether the lease reaches a maximum hold, so that renewals add nothing. The caller has mu.
 func (t *holding) isAtMaxHold() bool {
-	// This reads no clock, so the result cannot waver when the lease and the hold end at almost the same moment.
+	// Either the server has shortened a renewal (isCapped), or the lease lasts until the end of the caller's maximum
+	// hold. This reads no clock, so the result cannot waver when the lease and the hold end at almost the same moment.
 	return t.isCapped || t.maxHold > 0 && t.renewed.since.since(t.heldSince)+t.grant.lease >= t.maxHold
 }
 
@@ -168,6 +171,7 @@ func (t *holding) firstTryLeft(deadlineIn time.Duration) time.Duration {
 	if t.triedAt != (reading{}) {
 		spent = readClocks().since(t.triedAt)
 	}
+	// spent+deadlineIn is the time that was left when the try began. The try also ends after one renewal interval.
 	return shorter(t.grant.renewalInterval(), (spent+deadlineIn)/2) - spent
 }
 
@@ -177,6 +181,7 @@ func (t *holding) renewIfDue() time.Duration {
 	if t.isRenewing || !t.canRenew() {
 		return Forever
 	}
+	// This is the renewal interval, less the part of the lease that has passed.
 	if dueIn := t.renewed.endsIn() - t.grant.lease + t.grant.renewalInterval(); dueIn > 0 {
 		return dueIn
 	}

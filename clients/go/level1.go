@@ -1,7 +1,7 @@
 package ticketing
 
-// This file adapts calls to a leader at protocol level 1, which has no claims and no renewal. A leader that offers
-// level 2 or 3 is treated the same.
+// This file adapts calls to a leader at protocol level 1, which has no renewal and no claims. A claim is the secret by
+// which a newer leader recognizes the requests of one call. A leader that offers level 2 or 3 is treated the same.
 //
 // A grant at level 1 does not report how long it waited. Counted from the request, a lease of 30 s that was granted
 // after 25 s would seem to have only 5 s left. So while an acquire waits, the session sends a probe each second: a
@@ -55,7 +55,9 @@ func (s *session) sendLevel1Probe() {
 // renewed it. The lease counts from the request or from the newest answered probe, whichever was sent later.
 func (s *session) unclaimedGrant(attempt *attempt, token uint64) grant {
 	granted := attempt.grant(token, attempt.sentAt)
+	// Without a margin, the lock counts as lost only when its lease ends.
 	granted.renews, granted.margin = false, 0
+	// answeredUpTo is when the newest answered release was sent, whether it was a probe or not.
 	if s.answeredUpTo.after(attempt.sentAt) {
 		granted.since = s.answeredUpTo
 	}

@@ -214,8 +214,8 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 	for len(t.failures) > 0 {
 		err := t.failures[0]
 		t.failures = t.failures[1:]
-		// With Retry, a real call continues after an unknown outcome. Unless it is a try, it also continues after a
-		// busy server.
+		// Return the failure, unless a real call would retry it. With Retry, a real call continues after an unknown
+		// outcome. If it is willing to wait (not isTry), it also continues after a server that is busy for the moment.
 		if !r.retries || err != ErrIndeterminate && (r.isTry || err != ErrBusy && !isPassing(err)) {
 			return grant{}, err
 		}
@@ -234,6 +234,7 @@ func (t *memoryTable) acquire(ctx context.Context, r request) (grant, error) {
 			// The error is indeterminate as with a server, which may have granted the request in the same moment.
 			return grant{}, &causedError{ErrIndeterminate, err}
 		}
+		// The acquire of a sticky lock (r.holder) stops waiting once its name holds the key.
 		if r.holder != "" && t.key(r.key).named(r.holder) != nil {
 			return grant{}, errHeldByName
 		}
@@ -258,7 +259,15 @@ func (t *memoryTable) add(key *memoryKey, r request) *memoryHolder {
 	return holder
 }
 
-// step executes a step of a sticky lock or a run, by the rules of section 12 of docs/reference/PROTOCOL.md.
+// step executes a step of a sticky lock or a run, by the rules of section 12 of docs/reference/PROTOCOL.md. A step is a
+// request that is safe to repeat. The first switch handles those that touch no record:
+//
+//   - It returns the id of a scheduled run (stepNameRun).
+//   - It renews a name's sticky grant, or converts the short grant, an ordinary one that AcquireSticky got first.
+//   - It releases the job's key after a failed run that is left to the next caller (stepRetry).
+//
+// The rest handles the begin of a run, which asks whether the run has a record, and the finish, which writes the record
+// and releases the job's key.
 func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -306,6 +315,7 @@ func (t *memoryTable) step(ctx context.Context, _ time.Time, s step) (stepAnswer
 		// An ordinary lock holds the record's key.
 		return stepAnswer{}, refusal(causeLimit)
 	case s.attributes == peekFlag:
+		// The caller only asked whether there is a record, so no run begins.
 		return stepAnswer{}, nil
 	case s.kind == stepBegin:
 		return stepAnswer{attributes: key.job.begin(s)}, nil
@@ -330,6 +340,7 @@ func (t *memoryTable) stick(holder *memoryHolder, s step) stepAnswer {
 		s.lasts = holder.lasts
 	}
 	extended := holder.afterRenewal(renewal{readClocks(), shorter(s.lasts, longestWait)})
+	// Remember this lease if the grant only now becomes sticky, or if the step has moved its deadline. Forever stays.
 	if holder.name == "" || extended.since != holder.since && holder.lasts != Forever {
 		holder.lasts = s.lasts
 	}
@@ -391,8 +402,10 @@ func (t *memoryTable) releaseToken(name string, token uint64) (ReleaseOutcome, e
 	return NotCurrent, nil
 }
 
+// obstacle would return a fault in the settings that explains a loss. A table has no settings.
 func (t *memoryTable) obstacle() error { return nil }
 
+// outage would return the reason why no leader takes the acquires. A table needs no leader.
 func (t *memoryTable) outage() error { return nil }
 
 func (t *memoryTable) renew(ctx context.Context, g grant, lease time.Duration, _ time.Time) (renewal, error) {
@@ -436,8 +449,10 @@ func (t *memoryTable) waitReady(context.Context) error {
 	return err
 }
 
+// delayClose has nothing to do, because close does not wait for anything.
 func (t *memoryTable) delayClose() (done func()) { return func() {} }
 
+// keepOpen counts a running job of Once until done is called. Releases still work after close while a job runs.
 func (t *memoryTable) keepOpen() (done func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -1,7 +1,8 @@
 package ticketing
 
 // This file has the parts of Once that a server provides, in a simple form for MemoryClient (memory.go). It counts the
-// attempts of a run, remembers a job's last success, and names runs without a cron parser.
+// attempts of a run, remembers a job's last success, and works out the id of a scheduled run without a cron parser. A
+// run's first step is its begin, and its last is the finish, which writes the record that the run was done.
 
 import (
 	"strings"
@@ -58,8 +59,8 @@ func checkFieldCount(asked attributes) error {
 	return invalid("schedule: expected five fields (minute, hour, day, month, weekday), or one of %s", strings.Join(macros, ", "))
 }
 
-// nameMinute returns a server's reply to the request to name a run, as if the schedule fired every minute. That tick is
-// made up, so no call sleeps until it.
+// nameMinute returns a server's reply to the request for a run's id and times, as if the schedule fired every minute.
+// That tick is made up, so no call sleeps until it.
 func nameMinute(asked attributes) attributes {
 	tick := func(seconds int64) time.Time { return time.Unix(seconds, 0).Add(earlyMinuteMax).Truncate(time.Minute) }
 	now, _ := asked.number("now")

@@ -3,7 +3,8 @@ package ticketing
 // This file runs a job once among many callers. A job is a key, a run is one execution that is due, and a run's record
 // is the cluster's note that the run was done. Once takes these steps:
 //
-//   - It names the run (once_naming.go), and acquires the job's key, so that only one caller continues at a time.
+//   - It names the run, which means that it works out the run's id (once_naming.go). It then acquires the job's key, so
+//     that only one caller continues at a time.
 //   - It sends the begin, a step whose reply says whether the run has a record. If so, the call skips the run.
 //   - It does the work, under a lock that is renewed.
 //   - It sends the finish, a step that writes the record and releases the key together.
@@ -100,13 +101,15 @@ func (c *Client) Once(
 	if err != nil {
 		return OnceResult{}, err
 	}
+	// From here on, Close leaves the connections open until this call returns.
 	defer c.backend.keepOpen()()
 	ticket.startRenewing(options.MaxHold)
 	begin := options.beginStep(name, lock.Label)
 	// hasBegun is true once the work has started, or the run is recorded as started. isFinished is true once its
 	// outcome is recorded. isReleased is true once a step has released the key.
 	hasBegun, isFinished, isReleased := false, false, false
-	// This cleans up after every return, and after a panic of the work.
+	// This cleans up after every return, and after a panic of the work. ticket.finish only releases the key, and writes
+	// no record.
 	defer func() {
 		if hasBegun && !isFinished {
 			c.logUnfinished(begin)
@@ -116,11 +119,12 @@ func (c *Client) Once(
 		}
 	}()
 
-	// After this long, another runner's record may have been written and have expired while this call waited.
+	// isTooLate reports whether the call has waited for as long as a record is kept (begin.lasts), not counting its
+	// sleep until its tick (name.early). Another runner's record may then have been written, and have expired again.
 	isTooLate := func() bool { return readClocks().since(calledAt) >= name.early+begin.lasts }
 	if begin.grant = ticket.grant; isTooLate() {
-		// This call will not do the work, so it only asks for the record. It must not record a start, or set the job's
-		// due time back.
+		// This call will not do the work, so it only asks for the record (peekFlag). It must not record a start, or set
+		// the job's due time back.
 		begin.kind, begin.label, begin.attributes = stepBegin, "", peekFlag
 	}
 	begun, err := c.step(ctx, time.Now().Add(ticket.Remaining()), begin)
@@ -148,7 +152,7 @@ func (c *Client) Once(
 	ticket.jobRun = &Run{ID: name.id, Attempt: int(attempt), LastSuccess: lastSuccess, Due: name.due}
 	hasBegun = true
 	err = ticket.run(ctx, work)
-	// The finish releases the lock, so the ticket must end first.
+	// The finish releases the lock, so the ticket must end first. stop ends it without sending a release.
 	ticket.stop()
 	loss, cancellation := ticket.Err(), contextError(ctx)
 	if err == nil && cancellation != nil {
@@ -197,7 +201,8 @@ func (c *Client) sendFinish(ctx context.Context, finish step, wait time.Duration
 		case <-sending.Done():
 		}
 	}
-	// The work ended before ctx did, so a cancellation must not cost the record in a short outage.
+	// The work ended before ctx did, so a cancellation must not cost the record in a short outage. The grace period is
+	// 5 s after a cancellation, and ten minutes (finishAfterClose) after Close.
 	go giveUpAfter(ctx.Done(), releaseTimeout)
 	go giveUpAfter(c.closed, c.finishAfterClose)
 	defer time.AfterFunc(releaseTimeout, func() {
@@ -238,7 +243,7 @@ func (c *Client) acquireJob(ctx context.Context, key string, o OnceOptions, lock
 		return nil, name, ErrClosed
 	}
 	// The time spent on naming the run counts against the wait, except for the part that the call would have slept
-	// anyway.
+	// anyway. If naming took 3 s and the call was 2 s early, the wait is 1 s shorter.
 	spent -= shorter(spent, name.early)
 	// A wait that is used up still gets one try.
 	wait := orDefault(o.Wait, name.wait)

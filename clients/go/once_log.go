@@ -40,7 +40,7 @@ func (w *warnedRuns) add(record string) bool {
 var plainShellWord = regexp.MustCompile(`^[\w./:@+-]+$`)
 
 // warnWithoutLeader logs one warning if leaderlessChecksMax checks in a row find no leader. It checks at this interval,
-// until done is closed.
+// until done is closed. A check calls outage, which returns the reason why no leader takes the acquires, or nil.
 func (c *Client) warnWithoutLeader(key string, interval time.Duration, done <-chan struct{}) {
 	for checks := 0; sleep(interval, done, nil); {
 		if err := c.backend.outage(); err == nil {
@@ -53,7 +53,8 @@ func (c *Client) warnWithoutLeader(key string, interval time.Duration, done <-ch
 	}
 }
 
-// logServerWarning logs the warning in the reply to a run's begin, if there is one. It does so once for each run.
+// logServerWarning logs the warning in the reply to a run's first step, the begin, if there is one. It does so once for
+// each run.
 func (c *Client) logServerWarning(run step, reply attributes) {
 	if warning, found := reply.get("warning"); found && c.warnedRuns.add(recordKey(run)) {
 		c.log.Warn("ticketing: a run is probably not what was meant", "record", recordKey(run), "warning", warning)
@@ -70,7 +71,8 @@ func (c *Client) logSkip(run step, skipped OnceResult) {
 	}
 }
 
-// logUnfinished warns that a run has begun, but that its outcome was not recorded.
+// logUnfinished warns that a run has begun, but that its outcome was not recorded. With AtMostOnce, the begin has
+// already written a record that says "started".
 func (c *Client) logUnfinished(begin step) {
 	if begin.kind == stepBeginAtMostOnce {
 		c.log.Warn("ticketing: a run ended without recording its outcome, and stays recorded as started",

@@ -1,6 +1,7 @@
 package ticketing
 
-// This file decides which run a call of Once belongs to. All callers of one run must arrive at the same id.
+// This file decides which run a call of Once belongs to. That is called naming the run. All callers of one run must
+// arrive at the same id, because the cluster keeps the run's record, its note that the run was done, under that id.
 //
 // With ID, the caller gives the id. With Per, the id is the number of the period since 1970. With Schedule, it is the
 // schedule's tick: the time at which the cron expression fired. A server evaluates the schedule, so that all languages
@@ -34,8 +35,8 @@ type runName struct {
 	remember, wait time.Duration
 	// early is the time by which the call came before its tick or period.
 	early time.Duration
-	// ticks are the attributes for the run's begin, by which the cluster orders the job's runs and knows when the next
-	// is due. They are empty for a run with an ID.
+	// ticks are the attributes for the run's first step, the begin, by which the cluster orders the job's runs and
+	// knows when the next is due. They are empty for a run with an ID.
 	ticks attributes
 }
 
@@ -47,7 +48,9 @@ func (o OnceOptions) localName(now time.Time) runName {
 	seconds := int64(o.Per / time.Second)
 	// A timer may fire a little early, so a call just before a boundary belongs to the next period.
 	period := now.Add(shorter(earlyCallMax, o.Per/10)).Unix() / seconds
-	// The next run may happen at any time in the next period, so it is due at the end of that period.
+	// The next run may happen at any time in the next period, so it is due at the end of that period, which is the
+	// start of period+2. By default a record is kept for two periods, but at least rememberMin and at most the server's
+	// limit.
 	name := runName{due: time.Unix((period+2)*seconds, 0), remember: 2 * shorter(o.Per, stickyLeaseMax/2), wait: o.Per}
 	name.remember = longer(name.remember, rememberMin)
 	if !o.At.IsZero() {
@@ -56,7 +59,8 @@ func (o OnceOptions) localName(now time.Time) runName {
 		name.early = start.Sub(now)
 	}
 	name.id = strconv.FormatInt(period, 10)
-	// An At in the wrong unit is sent as the largest time, so that the cluster reports it.
+	// An At in the wrong unit, such as milliseconds read as seconds, lies beyond the year 9999. It is sent as the
+	// largest time, so that the cluster reports it.
 	tick := capTime(period * seconds)
 	name.ticks = tickAttributes(tick, capTime(tick+seconds), capTime(tick+2*seconds))
 	return name
@@ -95,6 +99,7 @@ func (c *Client) askName(ctx context.Context, key string, o OnceOptions, now tim
 			return readName(named.attributes, now)
 		}
 		if r.isTry || !isPassing(err) {
+			// Only a server that is busy for the moment is worth a retry, and only if the caller is willing to wait.
 			return runName{}, err
 		}
 		sleep(shorter(pause(refusals, rand.Float64()), time.Until(r.deadline)), ctx.Done(), nil)
@@ -104,7 +109,9 @@ func (c *Client) askName(ctx context.Context, key string, o OnceOptions, now tim
 	}
 }
 
-// readName decodes the leader's reply to askName. now is the time of the call.
+// readName decodes the leader's reply to askName. now is the time of the call. In the reply, "tick" is the run's tick,
+// and "next" the following one. "due" is the tick that follows the call's own, which differs from "next" only with At.
+// "not_before" is the run's tick if the call came before it.
 func readName(named attributes, now time.Time) (runName, error) {
 	id, _ := named.get("id")
 	remember, _ := named.number("remember")
@@ -120,8 +127,8 @@ func readName(named attributes, now time.Time) (runName, error) {
 	}
 	// By default a call waits until the next tick. Its wait begins after any sleep until its own tick.
 	name.wait = name.due.Sub(now) - name.early
-	// The reply's "late" is not passed on. Otherwise a service that calls its job at each start would be warned of a
-	// late call.
+	// The reply's "late", the time since the tick, is not passed on, because it asks the server to warn when a late
+	// call is skipped. A service that calls its job at each start makes such calls on purpose.
 	name.ticks = tickAttributes(tick, next, next)
 	return name, nil
 }

@@ -64,6 +64,7 @@ func (o OnceOptions) lockOptions(key string) (Options, error) {
 	lock := Options{Lease: o.Lease, Label: o.Label, Renew: true, MaxHold: o.MaxHold, WorkBudget: o.WorkBudget, Retry: true}
 	switch {
 	case len(without([]bool{o.Schedule != "", o.Per != 0, o.ID != ""}, false)) != 1 || o.Per < 0 || o.Per%time.Second != 0:
+		// Exactly one of the three must be set: without drops the false values, and len counts the rest.
 		return lock, invalid("Once needs one of Schedule, Per in whole seconds, and ID")
 	case o.Per > stickyLeaseMax:
 		return lock, invalid("Per must be at most 366 days, because a longer period would outlast its record and run twice")
@@ -105,7 +106,8 @@ func fitsAttribute(text string) bool {
 	return len(text) <= scheduleBytesMax && utf8.ValidString(text) && !strings.Contains(text, "\n")
 }
 
-// beginStep returns the begin of a run. who is the runner's label. The caller adds the grant of the job's key.
+// beginStep returns the begin of a run. name has the run's id and its defaults, and who is the runner's label. The
+// caller adds the grant of the job's key.
 func (o OnceOptions) beginStep(name runName, who string) step {
 	begin := step{
 		kind: stepBegin, name: name.id, lasts: wholeSeconds(orDefault(o.Remember, name.remember)), attributes: detailsFlag,
@@ -114,8 +116,8 @@ func (o OnceOptions) beginStep(name runName, who string) step {
 		begin.kind, begin.label = stepBeginAtMostOnce, recordLabel(who, RunStarted)
 	}
 	if name.ticks != "" {
-		// These attributes replace detailsFlag, because any attribute asks for the details. With "now", the server can
-		// detect a slow clock.
+		// A run of a Schedule or Per sends its times. They replace detailsFlag, which only asks for the attributes of
+		// the reply, because any other attribute does that too. With "now", the server can detect a slow clock.
 		begin.attributes = name.ticks + attribute("now", time.Now().Unix())
 	}
 	if o.Grace != 0 {

@@ -69,7 +69,7 @@ type request struct {
 	holder string
 	lease  time.Duration
 	// workBudget is the caller's WorkBudget, which must be left of the lease when the grant arrives. margin is the time
-	// by which the lost signal comes before the end of the lease.
+	// by which the lost signal, which tells the work to stop, comes before the end of the lease.
 	workBudget, margin time.Duration
 	// limit is the number of holders that the call accepts, itself included. It is 1 for an exclusive lock.
 	limit uint16
@@ -140,7 +140,8 @@ func (o Options) blockRequest(key string) (request, error) {
 	r := o.request(key)
 	r.isBlock = true
 	if isRenewalOptional && r.limit == 1 {
-		// The caller did not ask for renewal itself, so a leader that is too old for it may grant a plain lease.
+		// The lock is exclusive, and the caller did not ask for renewal itself. So a leader that is too old to renew
+		// may grant a single lease instead.
 		r.needsLevel4 = false
 	}
 	return r, o.check(key)
@@ -154,8 +155,8 @@ func (o Options) request(key string) request {
 		hasDefaultMargin: o.WorkBudget == 0,
 	}
 	if o.Renew {
-		// The margin is the work budget, but it leaves at least half of the lease, and half of the maximum hold, for
-		// the work.
+		// The margin is the work budget, which is a third of the lease by default. But it leaves at least half of the
+		// lease, and half of the maximum hold, for the work.
 		r.margin = shorter(orDefault(o.WorkBudget, r.lease/3), r.lease/2)
 		if o.MaxHold > 0 {
 			r.margin = shorter(r.margin, o.MaxHold/2)

@@ -67,6 +67,7 @@ func (o *ownKeys) blocks(r request) bool {
 // oldestBlocking returns the client's oldest grant of the key, if the client's own grants leave no room for the
 // request. Otherwise, and for a try, which never waits, it returns nil. The caller has mu.
 func (o *ownKeys) oldestBlocking(r request) *ownGrant {
+	// There is no room if the client's grant is exclusive, or if it has as many grants as the request accepts holders.
 	if grants := o.byKey[r.key]; len(grants) > 0 && !r.isTry && (grants[0].isExclusive || len(grants) >= int(r.limit)) {
 		return &grants[0]
 	}

@@ -3,9 +3,9 @@ package ticketing
 // This file acquires and renews sticky locks, which belong to a holder name and outlive the process. sticky_release.go
 // releases them.
 //
-// A sticky lock is acquired in two stages. The call first waits for an ordinary grant with a short lease, and then
-// converts that grant into a sticky one. The conversion is a step: a request that is safe to repeat. The runs of Once
-// use steps too, so the type is defined here for both.
+// A sticky lock is acquired in two stages. The call first waits for a short grant, which is an ordinary grant with a
+// lease of 10 s, and then converts that grant into a sticky one. The conversion is a step: a request that is safe to
+// repeat. The runs of Once use steps too, so the type is defined here for both.
 
 import (
 	"context"
@@ -64,9 +64,10 @@ const (
 	stepFinish
 	// stepAcquire renews the name's grant, but only if that grant satisfies the acquire's limit and lease.
 	stepAcquire
-	// stepLookUp returns the token of the name's grant, and changes nothing.
+	// stepLookUp returns the token of the name's grant, and leaves that grant as it is.
 	stepLookUp
-	// stepNameRun asks which run a schedule names. It needs no grant, and changes nothing.
+	// stepNameRun asks for the id of the run that a schedule has at a given time. It needs no grant, and changes
+	// nothing.
 	stepNameRun
 	// stepRetry reports a run's failure and releases the job's key, but writes no record.
 	stepRetry
@@ -126,6 +127,7 @@ func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options 
 			return StickyGrant{}, &subError{ErrForbidden, fmt.Sprintf(
 				"%q already holds %q in a less strict mode (shared, or with more permits): release it first", holder, key)}
 		} else if err != errEnded {
+			// The name holds the key, or the step has failed. Only errEnded means that a short grant is needed.
 			return held.StickyGrant, err
 		} else if isLate {
 			return StickyGrant{}, ErrTimeout
@@ -145,8 +147,8 @@ func (c *Client) AcquireSticky(ctx context.Context, key, holder string, options 
 			// The server refused the conversion, for example because the short grant had ended.
 			continue
 		}
-		// This withdraws the claim. A converted grant has no claim any more, so a conversion that succeeded is not
-		// undone.
+		// Give the short grant back. That request names the grant by its claim, the secret of the acquire. A converted
+		// grant has no claim any more, so a conversion that succeeded without a reply is not undone.
 		c.backend.discard(convert.grant)
 		if !IsDefinitive(err) {
 			err = fmt.Errorf("%w: the name may hold the key; repeat the call, or release by name", err)
@@ -188,7 +190,8 @@ func stickStep(key, holder string, lease time.Duration) (step, error) {
 	default:
 		lease = wholeSeconds(lease)
 	}
-	// detailsFlag asks for the slot, and for the server's reason if it refuses.
+	// The step's kind is the zero value, stepStick. detailsFlag asks for the slot, and for the server's reason if it
+	// refuses.
 	return step{grant: grant{key: key}, name: holder, lasts: lease, attributes: detailsFlag}, checkKey(key)
 }
 

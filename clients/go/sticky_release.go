@@ -21,6 +21,7 @@ type stickyName struct{ key, holder string }
 //
 // After an error, repeat the release until it has an answer before you acquire under that name again.
 func (c *Client) ReleaseSticky(ctx context.Context, key, holder string, token uint64) (ReleaseOutcome, error) {
+	// stickStep is called only to check the key and the name.
 	if _, err := stickStep(key, holder, 0); err != nil {
 		return 0, err
 	}
@@ -52,6 +53,7 @@ func (c *Client) ReleaseSticky(ctx context.Context, key, holder string, token ui
 // next step fails.
 func (c *Client) awaitReleases(ctx context.Context, deadline time.Time, name stickyName) (err error) {
 	c.stickyReleases.Range(func(done, released any) bool {
+		// sleep returns true if the deadline came before the end of the release and of ctx.
 		if released == name && sleep(time.Until(deadline), done.(chan struct{}), ctx.Done()) {
 			err = fmt.Errorf("%w: an earlier release of this name has no answer yet", ErrNoLeader)
 		}

@@ -1,7 +1,7 @@
 package ticketing
 
 // This file acquires several keys as one set. Each key has its own ticket, with its own lease and renewals (lease.go).
-// The set adds one lost signal for all of them.
+// The set adds one lost signal for all of them, which is the channel that Done returns.
 
 import (
 	"context"
@@ -181,8 +181,8 @@ func (s *holdingSet) Done() <-chan struct{} { return s.lost }
 // Err checks each lock for a loss, as Ticket.Err does. The error names the first key that was lost, and matches its reason.
 func (s *holdingSet) Err() error { return s.firstLoss((*holding).Err) }
 
-// signalled is Err for the library's own checks. Unlike Err, it lets an overdue renewal have its try before it reports
-// a loss.
+// signalled is Err for the library's own checks. The two differ after a pause of the process: Err reports a loss at
+// once if little of a lease is left, and signalled may return nil while a renewal is tried, as Done stays open then.
 func (s *holdingSet) signalled() error { return s.firstLoss((*holding).signalled) }
 
 // firstLoss checks each ticket with lossOf, and returns the set's loss or nil. The first loss ends the set, and stops

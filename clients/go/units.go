@@ -9,8 +9,8 @@ import "time"
 const (
 	// durationMin is the shortest duration that is accepted.
 	durationMin = time.Millisecond
-	// longDurationMin replaces durationMin for options that may last 366 days. That many seconds, written as a bare
-	// number, are read as 32 ms.
+	// longDurationMin replaces durationMin for options that may last 366 days. 366 days are 31,622,400 seconds, and
+	// that bare number is read as about 32 ms.
 	longDurationMin = stickyLeaseMax/time.Second + 1
 )
 

@@ -107,6 +107,7 @@ func (c *Client) followHolders(ctx context.Context, p poll, changed func([]Holde
 	// version is the last one that was passed to changed. It differs from p.version after a loss of contact.
 	for refusals, version, hadContact := 0, uint64(0), true; ; {
 		listed, err := c.backend.holders(ctx, p)
+		// Report only a change: contact was lost just now, or a poll has succeeded after a loss.
 		if hadContact && err == errNoContact || !hadContact && err == nil {
 			hadContact = !hadContact
 			c.reportContact(ctx, p.key, hadContact)
@@ -116,12 +117,13 @@ func (c *Client) followHolders(ctx context.Context, p poll, changed func([]Holde
 			// Version 0 makes the next leader reply at once, which shows that contact is back.
 			p.version = 0
 		case isPassing(err) && !p.isForTicket:
-			// The server is busy, so back off.
+			// The server is busy for the moment, so a user's watch backs off.
 			refusals++
 			sleep(pause(refusals, rand.Float64()), ctx.Done(), nil)
 		case err != nil:
 			return err
 		default:
+			// The poll succeeded. It may only have timed out, so pass the holders on only if their version is new.
 			if refusals, p.version = 0, listed.version; version != listed.version {
 				version = listed.version
 				changed(listed.holders)
