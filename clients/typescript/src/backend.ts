@@ -3,6 +3,9 @@
  * (api/memory.ts). Everything above it, such as tickets, renewal and `once`, is the same for both.
  *
  * A backend reports each result to a callback, the `Answer`, and may do so before the method returns.
+ *
+ * A sticky lock belongs to a name. It starts as a short grant, an ordinary one with a lease of 10 s, which is then
+ * converted. A run is one execution of a job of `once`, and its record makes other callers skip it.
  */
 
 import { TicketingError, forCaller } from "./errors.js";
@@ -73,8 +76,8 @@ export interface AcquireRequest {
   /** True if the grant is to be renewed. */
   readonly renews: boolean;
   /**
-   * Is set for a block that renews only by default. A server of level 1 cannot renew, so there the block gets one plain
-   * lease instead of failing, with this work budget.
+   * Is set for a call of `withLock` or `withLocks` that renews only by default. A server of protocol level 1 cannot
+   * renew, so there the call gets one lease instead of failing. This much of that lease must be left when it arrives.
    */
   readonly plainBudgetMs?: number | undefined;
   /** For a sticky acquire: the name that the grant will then be converted for. */
@@ -140,7 +143,7 @@ export interface PollLimits {
 
 /** A source of locks. All arguments are already checked. */
 export interface Backend {
-  /** The number of tickets that may still start to watch their key. */
+  /** The number of tickets that may still start to watch their key, by which they notice a release by force. */
   spareWatches: number;
   readonly logger?: Logger | undefined;
   /** The grants of this client's tickets. */
@@ -162,7 +165,9 @@ export interface Backend {
   stick(command: Command, timeoutMs: number, answer: Answer<StickyGrant>): Cancel | void;
   /** Releases the sticky grant of a name. `timeoutMs` applies to each request that this takes. */
   unstick(command: Command, timeoutMs: number, answer: Answer<ReleaseOutcome>): void;
-  /** Takes a step of a run. With the attribute `schedule` it only names the run, and every error is definitive. */
+  /**
+   * Takes a step of a run. With the attribute `schedule` it only asks for the run's id, and every error is definitive.
+   */
   step(command: Command, timeoutMs: number, answer: Answer<StepReply>): Cancel | void;
   /**
    * Lets a running job's renewals and its finish outlast {@link close}, until the returned function is called. Throws

@@ -7,9 +7,9 @@
  * to those of level 4.
  *
  * A grant of level 1 does not report how long its request waited, so a lease of 30 s would seem spent after a wait of
- * 30 s. But servers reply in the order in which they decide, so a release whose reply precedes the grant was also sent
- * before the grant. While an acquire waits, the adapter sends a probe each second: a release of token 0, which changes
- * nothing. The lease counts from the time at which the newest release with a reply was sent.
+ * 30 s. But servers reply in the order in which they decide. So if the reply to a release arrives before the grant, the
+ * lease began after that release was sent. While an acquire waits, the adapter sends a probe each second: a release of
+ * token 0, which changes nothing. The lease counts from the time at which the newest release with a reply was sent.
  */
 
 import { type AcquireAttempt, type Call, QueryCall, ReleaseCall } from "./call/calls.js";
@@ -78,7 +78,8 @@ export class Adapter {
     // Level 1 has no queries, such as renewals or polls. Level 4 accepts everything.
     if (!this.isNeeded || call instanceof QueryCall) return this.isNeeded;
     const { renews, plainBudgetMs, limit, holder } = call.request;
-    // An acquire needs level 4 if its caller asked for renewal, or if it is shared or sticky.
+    // An acquire needs level 4 if it must be renewed, or is shared (`limit`) or sticky (`holder`). A call such as
+    // `withLock` that renews only by default has a `plainBudgetMs`, and makes do with one lease.
     return (renews && plainBudgetMs === undefined) || limit > 1 || holder !== undefined;
   }
 

@@ -222,9 +222,9 @@ export class BaseClient {
    * `label` tells other processes who leads, for example by its address. `options.signal` cancels only the wait.
    *
    * If a leader dies, the next candidate takes over when the leader's lease ends. With the default lease of 10 s, the
-   * leadership is lost 6.7 s after the last renewal that succeeded, and its `signal` is aborted. So a stall of 4.5 s
-   * can be enough: see `Ticket.loss`. The remaining 3.3 s are the work budget, which `workBudgetMs` can set to at most
-   * half the lease.
+   * leadership is lost 6.7 s after the last renewal that succeeded, and its `signal` is aborted. Renewals are 2.2 s
+   * apart, so a stall of 4.5 s can be enough: see `Ticket.loss`. The remaining 3.3 s are the work budget, which
+   * `workBudgetMs` can set to at most half the lease.
    *
    * A leadership is one term: after a loss, resign and call `elect` again.
    */
@@ -232,8 +232,9 @@ export class BaseClient {
     const { backend, time } = this;
     checkShape(options, { leaseMs: "number", workBudgetMs: "number", signal: "signal" });
     const { leaseMs = ELECTION_LEASE_MS_DEFAULT } = options;
-    // A budget above half the lease is cut to that. The plan then gets `graceMs` and `hasDefaultMargin` from the
-    // caller's own options, because it would take the computed budget for an explicit one.
+    // A budget above half the lease is cut to that. `plan` would take the computed budget for the caller's own, so two
+    // of its fields are overridden: `graceMs` is the uncut budget, and `hasDefaultMargin` is true if the caller set
+    // none, which lets a renewal save the lock after a stall.
     const graceMs = options.workBudgetMs ?? leaseMs / 3;
     const hasDefaultMargin = typeof options.workBudgetMs !== "number";
     const workBudgetMs = Math.min(graceMs, leaseMs / 2);
@@ -269,6 +270,8 @@ export class BaseClient {
         // After a loss of contact, ask with version 0. No state has that, so a leader replies at once.
         state = await this.poll(key, hasContact ? known : 0n, limits, signal);
       } catch (error) {
+        // The watch continues only while the server is busy or no leader serves. A missing right has the code `busy`
+        // too, but ends it.
         const isFinal = !(error instanceof TicketingError) || (error.code !== "busy" && error.code !== "no_leader");
         if (isFinal || error instanceof ForbiddenError || signal?.aborted) throw error;
         if (hasContact) {

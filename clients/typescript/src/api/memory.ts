@@ -76,7 +76,7 @@ export class MemoryClient extends BaseClient {
 /** As at a server, the record of a run is a sticky grant on `key@id` under this name. */
 const RECORD_HOLDER = "once";
 
-/** The time by which a call may precede its tick: a quarter of the gap, as at a server. */
+/** The time by which a call may precede its tick: a quarter of the minute between ticks, as at a server. */
 const EARLY_SECONDS_MAX = 15;
 
 /** The schedules that a server accepts in place of five fields. */
@@ -161,7 +161,8 @@ class MemoryTable implements Backend {
   acquire(request: AcquireRequest, answer: Answer<Grant>): Cancel {
     if (this.isClosing) return refuseAsClosed(answer);
     for (let failure = this.failures.shift(); failure; failure = this.failures.shift()) {
-      // With `retry`, a real call would continue after this failure: an immediate try only if its outcome is unknown.
+      // With `retry`, a real call would continue after this failure. The exception is an immediate try that finds the
+      // server busy, which is a definitive error.
       if (request.retries && !(request.isImmediate && failure.definitive)) continue;
       answer(failure);
       return () => {};
@@ -224,7 +225,10 @@ class MemoryTable implements Backend {
     else this.holdByName(command, answer);
   }
 
-  /** Extends the name's sticky grant, or makes the short grant with the command's token sticky. */
+  /**
+   * Extends the name's sticky grant, or makes the short grant sticky: the ordinary grant with the command's token,
+   * which a sticky acquire waits for first.
+   */
   private holdByName(command: Command, answer: Answer<StickyGrant>): void {
     const { key, name, label, token, limit } = command;
     const lock = this.lock(key);
@@ -234,6 +238,7 @@ class MemoryTable implements Backend {
       if (short) this.free(lock, [short]);
       return answer(endedError());
     }
+    // The name holds the key in a less strict mode than this acquire asks for.
     if (named && limit !== undefined && limit < named.request.limit) return answer(refusalError("held_by_name"));
     const entry = named ?? short;
     if (!entry) return answer(endedError());
@@ -256,7 +261,7 @@ class MemoryTable implements Backend {
     this.release(key, this.lock(key).find(name, token)?.lease.token ?? 0n, answer);
   }
 
-  /** Takes a step of a run as a server does: names the run, begins it, or finishes it. */
+  /** Takes a step of a run as a server does: returns the run's id for a schedule, begins the run, or finishes it. */
   step(command: Command, _timeoutMs: number, answer: Answer<StepReply>): void {
     if (this.isClosing && command.step !== Step.Finish) return void refuseAsClosed(answer);
     const { name: id, attributes = {} } = command;
@@ -271,12 +276,14 @@ class MemoryTable implements Backend {
     if (record && command.step !== Step.Finish) {
       return answer({ label: record.request.label, attributes: { outcome: record.outcome ?? "started" } });
     }
+    // A peek only asks whether the run has a record, and begins nothing.
     if (attributes.peek !== undefined) return answer({});
     if (command.step === Step.Begin) {
       lock.unrecorded = { id, attempt: lock.unrecorded?.id === id ? lock.unrecorded.attempt + 1 : 1 };
     } else if (attributes.retry === undefined) {
       // A finish, or a begin with `atMostOnce`, writes the record. A finish with `retry` does not.
       lock.unrecorded = undefined;
+      // A new record starts as a grant of 1 s, which is then made sticky. Token 0 extends an existing one.
       const token = record ? 0n : this.grant({ ...job.request, key, leaseSeconds: 1 }).token;
       this.holdByName({ ...command, key, name: RECORD_HOLDER, token }, () => {});
       Object.assign(this.lock(key).find(RECORD_HOLDER) ?? {}, { outcome: attributes.outcome });
@@ -364,6 +371,7 @@ class MemoryTable implements Backend {
     const [token, term] = [++newestToken, { since: systemTime.read(), ms }];
     // Withdrawing the claim releases the grant, unless that has become sticky.
     const claim = new Claim(request.key, () => entry.name ?? this.release(request.key, token, () => {}, grant));
+    // A claim is withdrawn only if it counts an attempt that may hold the key.
     claim.openAttempts = 1;
     const grant: Grant = new Grant(claim, token, ms, term, systemTime);
     const entry: Entry = { grant, lease: new Grant(claim, token, ms, term, systemTime), request };

@@ -100,13 +100,16 @@ export const ACQUIRE_SHAPE: Shape<AcquireOptions> = {
 /** Checked options: the request for each key, and what is done with the grants. */
 export interface Plan {
   readonly request: Omit<AcquireRequest, "key">;
-  /** The work budget: the time that a grant must have left on delivery, and the basis of the lost signal's margin. */
+  /**
+   * The work budget: the time that a grant must have left on delivery. It also sets the margin, which is how long
+   * before its end a renewed lock counts as lost.
+   */
   readonly budgetMs: number;
   /** The time that the work gets before a maximum hold may signal a loss ahead of its deadline: see `Grant.grace`. */
   readonly graceMs: number;
   /** True if the caller gave no work budget. */
   readonly hasDefaultMargin: boolean;
-  /** True for the lock of a block or a job. */
+  /** True for the lock of a block (`withLock`, `withLocks`) or of a job (`once`). */
   readonly isScoped: boolean;
   readonly maxHoldMs: number;
   readonly signal: AbortSignal | undefined;
@@ -152,6 +155,7 @@ export function plan(given: AcquireOptions | undefined, now: number, form?: "blo
     // hold counts as asking for renewal.
     plainBudgetMs: renew && !options.renew && maxHoldMs === undefined ? (workBudgetMs ?? 0) : undefined,
   };
+  // A bare acquire must state at least one of these: renewal, a work budget or a lease.
   if (!isScoped && !renew && hasDefaultMargin && options.leaseMs === undefined) throw new RangeError(NEEDS_DURATION);
   return { request, budgetMs, graceMs: budgetMs, hasDefaultMargin, isScoped, maxHoldMs: maxHoldMs ?? Infinity, signal };
 }

@@ -88,11 +88,13 @@ function closeRefused(stream: Traits): void {
 /** Classifies a value that has a method `pipe`. Returns its description if it has work left, or else `undefined`. */
 function lazyPipeOf(value: Traits): string | undefined {
   if (typeof value.subscribe === "function") return "an observable";
+  // The stream is done: it was destroyed, or has written everything and has nothing to read.
   if (value.destroyed || (value.writableFinished && !value.readable)) return undefined;
   // `source.pipe(target)` returns the target, and listens there for as long as it writes.
   if (value.listenerCount?.("unpipe")) return "a stream";
   // A response, a socket or a logger is what an ordinary last statement returns, and so counts as a result.
   const isHttpMessage = "socket" in value;
   if (isHttpMessage || ("read" in value && "write" in value)) return undefined;
+  // A one-way stream has work left if it can still be read, has buffered writes, or was ended and is still flushing.
   return value.readable || value.writableLength || value.writableEnded ? "a stream" : undefined;
 }

@@ -2,7 +2,8 @@
  * Tickets: the objects through which a program holds its locks.
  *
  * A `Hold` has the grants behind one ticket or ticket set, from their delivery to their release or loss. Each grant
- * counts its own lease (lease/grant.ts). The hold adds the lost signal, starts and stops the renewals, and releases.
+ * counts its own lease (lease/grant.ts). The hold adds the lost signal, which is the `AbortSignal` that tells the work
+ * to stop. It also starts and stops the renewals, and releases.
  *
  * Reading the state can change it. If a stall ends when the lost signal is already due, a renewal may get a short try
  * to save the lock. A check by the program ends that try, because the program is about to rely on the result.
@@ -60,7 +61,7 @@ export class Hold {
   private timer: Timer | undefined;
   private renewals: Renewal[] = [];
   private renewalDelay: Timer | undefined;
-  /** True while the work of a block or a job runs. */
+  /** True while the work of a block (`withLock`, `withLocks`) or of a job (`once`) runs. */
   [isInWork] = false;
   /** The result of the release, from the moment that it starts. */
   private released: Promise<ReleaseOutcome> | undefined;
@@ -143,7 +144,8 @@ export class Hold {
    */
   async renew(): Promise<void> {
     const timeoutMs = Math.min(RENEW_TIMEOUT_MS, this.peekRemainingMs());
-    // A holder that renews by hand wants a stall to end its lock, and `renew: true` would keep the lock through it.
+    // `remedy` is the advice to set `renew: true`, for the error after an expiry. Drop it: a holder that renews by hand
+    // may want a stall to end its lock, and `renew: true` could keep the lock through it.
     if (timeoutMs > 0) for (const grant of this.grants) grant.remedy = undefined;
     const renew = (grant: Grant) => promised<undefined>((answer) => this.backend.renew(grant, timeoutMs, answer));
     const results = await Promise.allSettled(timeoutMs > 0 ? this.grants.map(renew) : []);
@@ -172,7 +174,7 @@ export class Hold {
   [releaseBy](send: (grant: Grant) => Promise<ReleaseOutcome>): Promise<ReleaseOutcome> {
     if (!this.released) {
       const { backend, grants, lossBeforeRelease: loss } = this;
-      // A job's work has ended when its record is sent.
+      // A job sends its record from here, when its work has ended but this flag is still set.
       this[isInWork] = false;
       const release = (grant: Grant) => {
         backend.held.delete(grant);
@@ -240,8 +242,12 @@ export class Hold {
     const { backend, grants, time } = this;
     for (const grant of grants) {
       grant.limitHold(maxHoldMs);
-      // The margin takes at most half of the lease, which leaves the other half for renewing.
+      // The lock counts as lost one margin before it ends. The margin takes at most half of the lease, which leaves the
+      // other half for renewing.
       grant.marginMs = Math.min(budgetMs, grant.leaseMs / 2, maxHoldMs / 2);
+      // Two exceptions delay that loss. The work gets its first `graceMs` despite a maximum hold that is near, and
+      // despite failing renewals too if a block or a job has set its own budget. And a default margin, which the caller
+      // did not set, waits until a renewal has had time to fail.
       grant.grace = { since: time.read(), ms: graceMs };
       grant.hasFullGrace = isScoped && !hasDefaultMargin;
       grant.isMarginSuspended = hasDefaultMargin;
@@ -249,7 +255,8 @@ export class Hold {
     const start = () => {
       this.renewals = grants.map((grant) => new Renewal(backend, grant, time, () => this.peekRemainingMs() > 0));
     };
-    // A block that renews by default is usually short, so its renewal is set up only if it still runs a moment later.
+    // Only a block that renews by default has a `plainBudgetMs`. It is usually short, so its renewal is set up only if
+    // it still runs a moment later.
     if (request.plainBudgetMs === undefined || request.leaseSeconds * 1000 < SOON_LEASE_MS_MIN) start();
     else this.renewalDelay = soon(backend, time, start);
   }

@@ -5,6 +5,9 @@
  * A grant is one lock as the server gave it. A hold is the ticket or ticket set that the caller receives. The keys of a
  * set are acquired one by one, in sorted order and under one deadline. While the call waits for a later key, it renews
  * the earlier ones. If it fails, it gives all of them back.
+ *
+ * A block is the work of `withLock` or `withLocks`. The work budget is the time that work needs to finish a step or to
+ * stop. The lost signal is the hold's `signal`, which is aborted when a lock is lost.
  */
 
 import type { AcquireRequest, Backend, Cancel } from "../backend.js";
@@ -77,8 +80,9 @@ export function acquire<H extends Hold>(
     const deliver = (hold: H) => {
       if (isEnded) return;
       const remainingMs = hold.remainingMs();
-      // A server of level 1 stores no claim, and cannot renew. A block then gets one plain lease, for which it has a
-      // different work budget.
+      // A server of level 1 stores no claim, and cannot renew. A block that renews only by default then gets one lease
+      // without renewal, and its budget is `plainBudgetMs`: the caller's own, or else 0. For any other call, that field
+      // is unset.
       const plainBudgetMs = grants.at(-1)?.claim.isStored ? undefined : request.plainBudgetMs;
       const [budgetMs, renews] = [plainBudgetMs ?? plan.budgetMs, request.renews && plainBudgetMs === undefined];
       if (remainingMs === 0 || remainingMs < budgetMs) return fail(new TicketingError("insufficient_lease"));
@@ -102,13 +106,15 @@ export function acquire<H extends Hold>(
       }
       // The key comes first, because V8 is slow to add a property to a copy.
       let keyRequest: AcquireRequest = { key, ...request };
-      // Every key but the last must be renewed during the wait, so a leader of level 1 will not do.
+      // Every key but the last must be renewed during the wait, so turn off the fallback to one unrenewed lease. A
+      // leader of level 1 then fails the call as unsupported.
       if (key !== keys.at(-1)) keyRequest = { ...keyRequest, renews: true, plainBudgetMs: undefined };
       if (grants.length > 0) {
         const hold = new Hold([...grants], backend, time);
         earlier = hold;
         if (hold.loss) return earlierLost();
-        // No work runs yet, so the lost signal needs no margin. `holdTimer` enforces the maximum hold.
+        // No work runs yet, so the lost signal need not come ahead of the lease's end. `holdTimer` enforces the maximum
+        // hold.
         hold[startRenewing]({ ...plan, budgetMs: 0, maxHoldMs: Infinity });
         if (plan.maxHoldMs < Infinity) holdTimer ??= time.after(plan.maxHoldMs, () => resolve(startOver()));
         hold.signal.addEventListener("abort", earlierLost);
@@ -146,6 +152,7 @@ export async function retryIfLate<H>(start: () => Promise<H>, { request }: Plan,
       return await start();
     } catch (error) {
       const isLate = error instanceof TicketingError && error.code === "insufficient_lease";
+      // Only a late grant is retried, and only while the call has retries and waiting time left.
       if (!isLate || retries === retriesMax || request.isImmediate || time.now() >= request.deadline) throw error;
     }
   }

@@ -46,8 +46,9 @@ export class Acquisition {
     private readonly dispatcher: AttemptDispatcher,
     private readonly time: Time,
   ) {
-    // With `retry`, a release or withdrawal keeps trying through an outage. Not for a sticky lock or a job, where a
-    // late one could overtake a later step.
+    // With `retry`, a release or withdrawal that gets no reply keeps trying in the background (backlog.ts). Sticky
+    // locks, which have a `holder`, and jobs are left out: a late release could overtake a later step, such as a job's
+    // finish.
     const hasBacklog = request.retries && !request.holder && !request.isJob;
     this.claim = new Claim(request.key, (claim) => dispatcher.withdraw(claim), hasBacklog);
   }
@@ -84,7 +85,7 @@ export class Acquisition {
     const leftMs = this.request.deadline - this.time.now();
     if (this.request.retries && leftMs > 0) {
       // After an unknown outcome, retry at once: the new attempt replaces any grant of the old one. A request can wait
-      // for only 255 s, so its timeout does not end a call that waits longer.
+      // for only 255 s, so also retry after its timeout if the call waits longer (`outlastsFrame`).
       if (!answer.definitive || (answer.code === "timeout" && attempt.outlastsFrame)) return this.startNextAttempt();
       // Retry a busy server only if the cause passes by itself, as a full queue does. A refusal without a cause may be
       // one that waiting does not fix.
@@ -109,6 +110,8 @@ export class Acquisition {
 
   /** Returns the error of the whole call, whose last attempt ended with `error`. */
   private errorOfCall(error: TicketingError): TicketingError {
+    // A definitive error promises that the call holds nothing. So it needs the checks below, and any other error does
+    // not.
     if (!error.definitive) return error;
     // A timeout from the leader proves that no earlier attempt holds the key, because the leader would have replaced
     // that grant instead. A refusal as forbidden or as held by the name is passed on too, for the caller to act on.

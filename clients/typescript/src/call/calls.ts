@@ -3,6 +3,9 @@
  *
  * There are three kinds: an attempt of an acquire, a release, and a query, which is any other request that is safe to
  * repeat. Each stays in the dispatcher's queue until a session writes it, and may later move to another session.
+ *
+ * A session is one connection. A claim is the secret that all attempts of one acquire share, and a withdrawal ends
+ * whatever a claim holds or waits for. A finish is the step that records a job's run and releases its key.
  */
 
 import type { AcquireState } from "./acquire-state.js";
@@ -28,7 +31,10 @@ export class AcquireAttempt {
   waitEnd = 0;
   /** True if the attempt has waited in a leader's queue, and was then dropped or lost its connection. */
   wasQueued = false;
-  /** The claim under which it was last sent: the call's own, or a stand-in at a server of level 1. */
+  /**
+   * The claim under which it was last sent: the call's own, or a stand-in at a server of protocol level 1, which stores
+   * no claims.
+   */
   sentUnder: Claim;
   /** True if the call waits longer than the 255 s that one request can. */
   outlastsFrame = false;
@@ -91,7 +97,10 @@ export interface Query {
    * node has accepted the client, it also keeps waiting through any outage, until its time limit.
    */
   readonly isRelease?: boolean;
-  /** True if it comes from the backlog. It keeps waiting like a release, but closing the client ends it. */
+  /**
+   * True if it repeats a release or withdrawal that has timed out (backlog.ts). It keeps waiting like a release, but
+   * closing the client ends it.
+   */
   readonly isBacklogged?: boolean;
   /** True for a release by name. If it arrived after its call has failed, it could end a grant that is in use again. */
   readonly mustNotBeLate?: boolean;

@@ -34,7 +34,7 @@ export class Claim {
   constructor(
     readonly key: string,
     private readonly withdraw: (claim: Claim) => void,
-    /** True if a release or withdrawal that gets no reply continues in the backlog. */
+    /** True if a release or withdrawal that gets no reply keeps trying in the background: see backlog.ts. */
     readonly hasBacklog: boolean = false,
   ) {}
 

@@ -11,6 +11,10 @@
  *   at most one grant.
  * - A query, such as a renewal, a withdrawal or a poll, is also safe to repeat, and moves like a release. Queries have
  *   their own queue, so that no number of acquires delays them.
+ *
+ * A claim is the random secret that all attempts of one acquire share. A withdrawal ends whatever a claim holds or
+ * waits for. Servers of protocol level 1 store no claims. The backlog (backlog.ts) keeps trying some releases and
+ * withdrawals after they have timed out here.
  */
 
 import { type AcquireEvent, react } from "./acquire-state.js";
@@ -181,7 +185,8 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
 
   /** Returns the error that explains why no leader is serving requests. */
   unservedError(): TicketingError {
-    // A node that is dialled again counts as connected until it has refused the token again.
+    // A server does not confirm a good auth token, so a node that has refused ours looks connected after each new dial,
+    // until it refuses again. So keep reporting the refusal while every open session is still without a reply.
     const isUnanswered = this.routes.sessions().every(({ replies }) => replies === 0);
     return this.authRefusal && isUnanswered ? unsentError(this.authRefusal) : this.routes.unservedError();
   }
@@ -243,7 +248,10 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.sendQueued();
   }
 
-  /** Resets the timer of an attempt whose call waits longer than the 255 s that one request can. */
+  /**
+   * Handles an attempt that was just sent. One request can wait for at most 255 s. If the call waits longer
+   * (`outlastsFrame`), the attempt's timer moves from the call's deadline to the end of this request's wait.
+   */
   attemptSent(attempt: AcquireAttempt): void {
     if (!attempt.outlastsFrame) return;
     const ms = attempt.waitEnd - this.time.now();
@@ -257,6 +265,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
   /** Handles the leader's grant or refusal of an attempt. */
   attemptAnswered(attempt: AcquireAttempt, answer: Grant | TicketingError): void {
     if (!(answer instanceof Grant)) {
+      // A definitive error means that this attempt holds nothing, so its claim need not be withdrawn for it.
       if (answer.definitive) attempt.sentUnder.attemptRefused();
       return this.applyEvent(attempt, answer.code === "timeout" ? "timed_out" : "busy", answer);
     }
@@ -264,8 +273,8 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
       this.removeCall(attempt);
       return attempt.answer(answer);
     }
-    // The grant came too late for this attempt, so it is given back, or replaced by the next attempt. That comes first,
-    // so that a client that is closing waits for it.
+    // The grant came too late for this attempt, so it is given back, or replaced by the next attempt. Start that before
+    // failing the attempt, or a client that is closing could find itself idle, and disconnect.
     answer.claim.grantUnused(answer.token);
     this.failAttempt(attempt, new TicketingError("indeterminate"));
   }
@@ -279,21 +288,28 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.submit(this.markUnsent(attempt));
   }
 
-  /** Restarts the contact timer of a watch, from the time at which its reply is due. */
+  /**
+   * Handles a query that was just sent. For a watch, the limit of `awaitContact` now counts from the time at which the
+   * reply is due.
+   */
   querySent(call: QueryCall): void {
     this.awaitContact(call, this.time.now() + (call.query.contact?.dueMs ?? 0));
   }
 
   /** Ends a query with a reply or an error, unless it has ended already. */
   queryAnswered(call: QueryCall, answer: QueryReply | TicketingError): void {
+    // A query that fails while it is on a session was sent, and so may have taken effect.
     const isUnanswered = answer instanceof TicketingError && call.session !== undefined;
     if (this.removeQuery(call)) {
-      // A failed release by name must not arrive later. A reset discards what the kernel has not yet delivered.
+      // Only the release of a sticky lock by name has `mustNotBeLate`: if it arrived after its call has failed, it
+      // could end a grant that is in use again. So reset its connections, which discards what the kernel has not yet
+      // delivered.
       const mustReset = answer instanceof TicketingError && call.query.mustNotBeLate;
       if (mustReset) for (const session of this.routes.sessions()) session.endIfCarrying(call);
       call.query.answer(answer, call.wasTried || isUnanswered);
     }
-    // This comes last, so that a client that is closing waits for the release that follows a look-up.
+    // This comes last, so that a client that is closing waits for any query that `answer` has started. A release by
+    // name does that: it looks up the token, and then releases it.
     this.finishClosingIfIdle();
   }
 
@@ -308,14 +324,14 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     for (const other of this.routes.sessions()) if (other !== session) other.askIfLeading();
   }
 
-  /** Replaces a connection whose probe got no reply. */
+  /** Replaces a connection that stayed silent after its probe, a repeated request for the protocol level. */
   foundDead(session: Session): void {
     const address = this.routes.address(session.index);
     this.options.logger?.warn(`ticketing: no reply to a probe for 5 s, reconnecting to ${address}`);
     const replaced = { kind: "replaced", detail: "no answer in time" } as const;
     session.end(replaced);
-    // A firewall that forgot one connection has probably forgotten all, unless another one has brought news
-    // of a leader. Finding them dead one by one would take seconds for each.
+    // A firewall that forgot one connection has probably forgotten all, and finding them dead one by one would take
+    // seconds for each. So replace the idle ones too, unless another connection now counts as the leader's.
     if (this.routes.leaderSession()) return;
     for (const other of this.routes.sessions()) if (other.isIdle()) other.end(replaced);
   }
@@ -347,7 +363,10 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.sendQueued();
   }
 
-  /** Handles a node's announcement that `address` leads. Returns whether that may be the node itself. */
+  /**
+   * Handles a node's announcement that `address` leads, and moves requests accordingly. Returns whether that may be the
+   * node itself.
+   */
   leaderAnnounced(session: Session, address: string): boolean {
     const former = this.routes.leaderSession();
     const outdated = this.routes.compareAnnouncement(session.index, address, this.time.now());
@@ -361,13 +380,16 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     return !this.routes.isOtherNode(session.index, address);
   }
 
-  /** Records that `address` leads according to `session`, and dials it. `former` counted as the leader until now. */
+  /**
+   * The part that `leaderAnnounced` and `foundLeading` share: records that `address` leads according to `session`, and
+   * dials it. `former` counted as the leader until now.
+   */
   private leaderNamed(session: Session, address: string, former: Session | undefined): void {
     this.follow(address);
     const leader = this.routes.leaderAnnounced(session.index, address, this.time.now());
     if (leader !== undefined) this.dialNow(leader);
     const named = this.routes.leaderSession();
-    // The new leader has not confirmed this itself, so the announcement may be outdated.
+    // The client has changed leaders on the word of a node other than the new leader, and that node's news may be old.
     if (former && named && named !== former && named !== session) this.checkFormerIfSilent(named, former);
   }
 
@@ -406,12 +428,13 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     for (const attempt of session.attempts.values()) {
       // The node replied as the leader to a later request, so this attempt was waiting in its queue.
       if (attempt.sent && session.hasAnsweredSince(attempt.sent.at)) attempt.wasQueued = true;
+      // The server refused the session, which proves that this attempt holds nothing.
       if (event !== "session_lost") attempt.sentUnder.attemptRefused();
       if (react(attempt.state, event) === "reroute") rerouted.add(this.markUnsent(attempt));
       else failed.push(attempt);
     }
-    // A server that refuses the auth token has read nothing behind it, and one that does not lead has
-    // done nothing.
+    // The node may have executed the releases and queries, with two exceptions: it refused the auth token, or it never
+    // led during this connection.
     const mayBeDone = reason.kind !== "auth" && reason.kind !== "not_leading";
     for (const call of this.takeReleases(session, mayBeDone)) rerouted.add(call);
     // These requests are older than those in the queue, so they go first.
@@ -453,12 +476,16 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     call.deadline = deadline;
     call.timer?.cancel();
     call.timer = this.time.after(ms, () => {
+      // The outcome is unknown if the query is in flight and can change something.
       const isUnknown = call.session !== undefined && !call.query.isReadOnly;
       this.queryAnswered(call, isUnknown ? new TicketingError("indeterminate") : this.unservedError());
     });
   }
 
-  /** Fails the poll of a watch unless it is sent, or gets its reply, within its contact limit after the time `from`. */
+  /**
+   * Sets the timer by which a watch notices an outage: its poll fails `contact.ms` after the time `from`. Sending the
+   * poll or queueing it again resets the timer. Other queries have no `contact`.
+   */
   private awaitContact(call: QueryCall, from: number): void {
     if (!call.query.contact) return;
     call.timer?.cancel();
@@ -496,7 +523,8 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
       call.session = undefined;
       call.wasTried ||= mayBeDone;
       this.queryQueue.add(call);
-      // Only a node that has served counts as contact, or a round of followers would hide an outage from a watch.
+      // Restart a watch's search for a leader only if this node has replied as the leader. Otherwise each follower that
+      // refuses the poll would restart it, and the watch would never notice the outage.
       if (session.hasServed) call.searchStart = this.time.now();
       this.awaitContact(call, call.searchStart);
     }
@@ -535,6 +563,8 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     // A release of token 0 only checks for a leader, and its caller wants to know about the failure.
     if (call instanceof ReleaseCall) return call.token !== 0n;
     if (call instanceof AcquireAttempt) return call.request.retries && isDistrust(failure);
+    // Queries that end a lock wait. The others wait only after a refused auth token or certificate (`isDistrust`), and
+    // single polls such as `holders` fail even then (`failsOnDistrust`).
     return call.query.isRelease || call.query.isBacklogged || (!call.query.failsOnDistrust && isDistrust(failure));
   }
 
@@ -621,6 +651,7 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     this.removeCall(call);
     // Token 0 changes nothing, so its outcome is never unknown.
     if (call.token === 0n) return call.answer(error);
+    // A release that is in flight, or that an earlier node may have executed, has an unknown outcome.
     const failure = call.wasTried || call.session ? new TicketingError("indeterminate") : error;
     call.answer(failure);
     const release = `releasing ${JSON.stringify(call.key)} with token ${call.token}`;

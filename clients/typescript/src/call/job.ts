@@ -6,8 +6,8 @@
  *
  * - `id` gives it directly.
  * - `perMs` makes it the number of the period since 1970, which this file computes.
- * - `schedule` makes it the time of a tick. Only servers parse schedules, so an extra request has the server name the
- *   run.
+ * - `schedule` makes it the time of a tick, which is a moment at which the schedule fires. Only servers parse
+ *   schedules, so an extra request asks one for the id. That is called naming the run.
  */
 
 import { hostname } from "node:os";
@@ -154,8 +154,8 @@ export function planRun(key: string, options: OnceOptions, now: number): [RunRec
   const label = holds.label || fitLabel(`${hostname()}:${process.pid}`, "");
   const waitMs = holds.waitMs ?? (schedule ? NAMING_WAIT_MS : Infinity);
   const { request, ...planned } = plan({ ...holds, waitMs, label, renew: true, retry: true }, now, "block");
-  // With `perMs`, the default wait is one period. It is set here, because it may exceed any valid `waitMs`. The sleep
-  // of an early call does not count towards the wait.
+  // If the caller gave `perMs` and no `waitMs`, the wait is one period. It is set after `plan`, because it may exceed
+  // any valid `waitMs`. The sleep of an early call does not count towards the wait.
   const deadline = record.earlyMs + (perMs && waitMs !== holds.waitMs ? now + perMs : request.deadline);
   return [record, { ...planned, request: { ...request, deadline, isJob: true } }];
 }
@@ -167,6 +167,8 @@ export function planRun(key: string, options: OnceOptions, now: number): [RunRec
 export function withRunName(record: RunRecord, options: OnceOptions, reply: Attributes = {}): [RunRecord, number] {
   const [remember, due] = [numberOf(reply.remember), numberOf(reply.due)];
   const { id, tick, next } = reply;
+  // The reply must have all five: the run's id, its tick, the following tick, the seconds for which to keep the record,
+  // and the time at which the next run is due.
   if (!id || !tick || !next || !remember || !due || remember > STICKY_SECONDS_MAX || due > TIME_SECONDS_MAX) {
     throw new TicketingError("protocol", JSON.stringify(reply), "the server did not name the run");
   }
@@ -174,7 +176,8 @@ export function withRunName(record: RunRecord, options: OnceOptions, reply: Attr
   // The reply has `not_before` if the call came shortly before its tick.
   const startMs = Math.max(record.calledAtMs, (numberOf(reply.not_before) ?? 0) * 1000);
   const earlyMs = startMs - record.calledAtMs;
-  // The reply's `late` is not passed on: a service that calls its job at each start is late on purpose.
+  // The reply may also say how late the call is. Passing that on would ask for a warning if the call skips its run, and
+  // a service that calls its job at each start would get one each time.
   const ticks = { due: next, tick, next };
   const complete = { ...record, name, seconds, due, ticks, earlyMs, naming: undefined };
   return [complete, (due - Math.floor(startMs / 1000)) * 1000];
@@ -224,7 +227,8 @@ function recordOf(key: string, { schedule, tz, graceMs, perMs, at, id, rememberM
   const nowMs = calledAtMs + Math.min(EARLY_MS_MAX, perMs / 10);
   const period = Math.floor((checkTime(at) ?? nowMs) / perMs);
   const name = checkId(key, String(period));
-  // The next run may begin at any time in its period, so it is due only when that period ends.
+  // The next run may begin at any time in its period, so it is due only when that period ends: two periods after the
+  // start of the current one.
   const due = (Math.floor(nowMs / perMs) + 2) * (perMs / 1000);
   const earlyMs = checkTime(at) === undefined ? Math.max(0, Math.floor(nowMs / perMs) * perMs - calledAtMs) : 0;
   return { ...record, name, earlyMs, due, ticks: periodTicks(period, perMs / 1000) };

@@ -32,11 +32,14 @@ import { type OnceOptions, type RunRecord, fitLabel, withRunName, planRun } from
 /** The time for which the finish is still sent after the call's signal is aborted. */
 const FINISH_GRACE_MS = 5000;
 
-/** A waiting call's pause between two checks for a leader, and the limit of each. An outage is logged within 30 s. */
+/**
+ * A waiting call's pause between two checks for a leader, and the limit of each. So an outage is logged within 5 + 25 =
+ * 30 s.
+ */
 const LEADER_CHECK_PAUSE_MS = 5000;
 const LEADER_CHECK_TIMEOUT_MS = 25_000;
 
-/** The number of times that a call queues again because its grant arrived with less than the work budget left. */
+/** The number of times that a call queues again because its grant arrived with too little of its lease left. */
 const LATE_GRANTS_MAX = 2;
 
 /** Node.js counts whole milliseconds, so a timer can fire this much too soon. */
@@ -71,7 +74,8 @@ export async function once<T>(
   const [calledAt, { logger }] = [time.read(), backend];
   let [record, planned] = planRun(checkKey(key), options, time.now());
   const [started, { atMostOnce, retryFailed, signal }] = [time.now(), options];
-  // Find out which run this is, wait until its time has come, and acquire the job's key.
+  // Find out which run this is, wait until its time has come, and acquire the job's key. Only servers parse schedules,
+  // so with a schedule, `naming` is a request that asks one for the run's id.
   if (record.naming) [record, planned] = await nameRun(record, planned, options, backend, time);
   if (record.earlyMs > 0) await pause(Math.max(0, started + record.earlyMs - time.now()) + TIMER_SLACK_MS, signal);
   const stopChecking = warnWithoutLeader(record, planned.request.deadline, backend, time);
@@ -105,8 +109,9 @@ export async function once<T>(
     // Work that has lost its lock gets no record.
     if (ticket.loss) return;
     const command = step(Step.Finish, outcome, { outcome });
-    // `retryFailed` leaves the run to the next caller. Not after a lazy result, such as a generator: that caller would
-    // repeat whatever the work has done, and be refused too.
+    // `retryFailed` leaves the run to the next caller. The exception is work that was refused for returning a lazy
+    // value, such as a generator. It is recorded as failed, because the next caller would repeat whatever it has done,
+    // and be refused too.
     if (outcome === "failed" && retryFailed && !(workError instanceof LazyResultError)) {
       // The caller must get the work's error, so an error of this report is dropped.
       await ticket[releaseBy](() => reportForRetry(command, grant, backend)).catch(() => {});
@@ -115,6 +120,7 @@ export async function once<T>(
     await ticket[releaseBy](async () => {
       const waiting = `ticketing: the run ${nameOf(record)} has ended, and is still waiting for a leader to record it`;
       const warning = time.after(LEADER_CHECK_TIMEOUT_MS, () => logger?.warn(waiting), "background");
+      // Resend the finish for ten minutes, or for the length of the call's wait if that is longer.
       const timeoutMs = Math.max(FINISH_TIMEOUT_MS, planned.request.deadline - started - record.earlyMs);
       try {
         await sendFinish(backend, time, command, timeoutMs, signal).finally(() => warning.cancel());
@@ -133,9 +139,10 @@ export async function once<T>(
   };
 
   try {
-    // Begin the run. A call that is too late will not do the work, so it only peeks at the record, and must not write
-    // that it has started.
+    // Begin the run. A call that is too late will not do the work, so it sends a peek: a begin that only asks whether
+    // the run has a record, and starts no run.
     const isPeek = isTooLate();
+    // With `atMostOnce`, the begin itself writes a record, so that no caller takes over if this one dies.
     const writes = Boolean(atMostOnce) && !isPeek;
     // A peek sends no times either: its due time is outdated, and would replace that of a later run.
     const added = isPeek ? { peek: "" } : timeAttributes(record);
@@ -168,7 +175,8 @@ export async function once<T>(
         value = await (remainderOf(value) ?? value);
       } catch (error) {
         signal?.removeEventListener("abort", abort);
-        // Work that was stopped by an abort or by closing has not failed by itself, so it gets no record.
+        // Work that was stopped by an abort or by closing has not failed by itself, so it gets no record. Closing does
+        // not explain a lazy value, so that failure is recorded even then.
         const isCutShort = signal?.aborted || (backend.isClosing && !(error instanceof LazyResultError));
         if (!isCutShort) await finish("failed", error);
         throw error;
@@ -229,6 +237,7 @@ async function nameRun(unnamed: RunRecord, planned: Plan, options: OnceOptions, 
   const stopChecking = warnWithoutLeader(unnamed, request.deadline, backend, time);
   const reply = await sendWhileBusy(unnamed.naming as Command, planned, backend, time).finally(stopChecking);
   const [record, untilDueMs] = withRunName(unnamed, options, reply.attributes);
+  // Without `waitMs`, the call waits until the next tick, which is `untilDueMs` after the start of its wait.
   const waitEnd = record.earlyMs + (options.waitMs === undefined ? started + untilDueMs : request.deadline);
   // A call that has spent its whole wait on this request still gets one immediate try at the key.
   const isImmediate = request.isImmediate || time.now() >= waitEnd;
@@ -255,8 +264,8 @@ async function sendWhileBusy(command: Command, { request, signal }: Plan, backen
 }
 
 /**
- * Reports a failure without writing a record, which leaves the run to the next caller. If that fails, it releases the
- * key in the ordinary way.
+ * Sends a finish with the flag `retry`, which reports a failure without writing a record, and so leaves the run to the
+ * next caller. If that fails and the grant may still be held, it releases the key in the ordinary way.
  */
 async function reportForRetry(finish: Command, grant: Grant, backend: Backend): Promise<ReleaseOutcome> {
   try {

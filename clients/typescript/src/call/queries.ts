@@ -30,6 +30,8 @@ export function renewal(grant: Grant, answer: Answer<undefined>): Query {
     key,
     op: "k",
     renews: grant,
+    // The lock counts as lost `marginMs` before its lease ends. With a lease of 30 s and a margin of 10 s, the session
+    // looks for another leader after a third of the other 20 s without a reply.
     patienceMs: (leaseMs - marginMs) / 3,
     frame: (owner) => renewFrame(lease, owner, token, claim.secret, key),
     // Even a reply that arrives after the query has timed out is applied. A refusal means that the lock is lost.
@@ -53,7 +55,7 @@ export function withdrawal(claim: Claim, backlog: Backlog, logger: Logger | unde
       claim.isWithdrawing = false;
       const error = errorOf(reply);
       if (!error) return;
-      // Only a withdrawal without a reply goes to the backlog. A refusal is final.
+      // Only a withdrawal without a reply goes to the backlog, which may keep trying it. A refusal is final.
       const continues = reply instanceof TicketingError && backlog.add(claim, 0n);
       logger?.warn(failureText(`withdrawing from ${JSON.stringify(key)}`, error, continues));
     },
@@ -73,9 +75,10 @@ export function poll(key: string, version: bigint, limits: PollLimits, answer: A
     // A single call such as `holders` reports refused credentials at once. A watch waits for new ones.
     failsOnDistrust: timeoutMs !== undefined,
     isReadOnly: true,
+    // With `contactMs`, the poll fails after that time without a leader, or if its reply is that late.
     ...(contactMs && { contact: { ms: contactMs, dueMs: version === 0n ? 0 : waitSeconds * 1000 } }),
-    // Only a reply counts as contact with a new leader, and the long poll of a quiet key would bring none. So the first
-    // poll there asks for an immediate reply.
+    // Only a reply shows that a new leader serves, and for a key that does not change, it comes only after the whole
+    // wait. So until the node has replied as the leader (`hasServed`), such a poll asks for an immediate reply.
     frame: (owner, hasServed) => watchFrame(waitSeconds, owner, contactMs && !hasServed ? 0n : version, key),
     answer: (reply) => answer(errorOf(reply) ?? (reply as Holders)),
   };
@@ -101,6 +104,7 @@ export function lookUp(release: Command, logger: Logger | undefined, answer: Ans
             "did nothing: use that identity's token, or release it by force",
         );
       }
+      // Both causes mean that the name holds nothing under this identity, so there is nothing to release.
       answer(cause === "ended" || cause === "held_by_name" ? undefined : refusalError(cause));
     },
   };
@@ -111,12 +115,13 @@ export type Executed<Op> = QueryReply & { readonly op: Op; readonly sentAt: Cloc
 
 /** Takes a step of a sticky lock or a run, whose reply has the op `op`. A refusal becomes an error. */
 export function commandQuery<Op extends Query["op"]>(command: Command, op: Op, answer: Answer<Executed<Op>>): Query {
-  // A step with a schedule only asks for the name of a run.
+  // A step with a schedule only asks the server for the id of the run, and changes nothing.
   const isReadOnly = command.attributes?.schedule !== undefined;
   let sentAt: ClockReading;
   return {
     key: command.key,
     op,
+    // "x" is a release by name. A finish releases its job's key too.
     isRelease: command.op === "x" || command.step === Step.Finish,
     // A release by name that arrived after its call has failed could end a grant that is in use again.
     mustNotBeLate: command.op === "x",

@@ -25,10 +25,15 @@ import { elapsed } from "../lease/time.js";
 import { commandQuery, lookUp, poll, renewal } from "./queries.js";
 import type { Logger } from "../logger.js";
 
-/** The maximum number of tickets that watch their key: a quarter of what a session may have. */
+/**
+ * The maximum number of tickets that watch their key for a release by force: a quarter of a session's 1,024 watches.
+ */
 export const TICKET_WATCHES_MAX = 256;
 
-/** A renewal is still open this long after its time limit only if the process has stalled. */
+/**
+ * If a renewal is still in progress this long after its time limit, its timer could not fire, so the process has
+ * stalled.
+ */
 const STALL_MS_MIN = 1000;
 
 export class Remote implements Backend {
@@ -50,7 +55,10 @@ export class Remote implements Backend {
     return this.dispatcher.acquire(request, answer);
   }
 
-  /** Also keeps `grant.obstacle` current, so that the error after an expiry can explain why no renewal succeeded. */
+  /**
+   * Renews the grant, and keeps `grant.obstacle` current. That function returns why the renewal has not succeeded, and
+   * the grant calls it for the error message if its lease expires.
+   */
   renew(grant: Grant, timeoutMs: number, answer: Answer<undefined>): Cancel {
     const { dispatcher } = this;
     const since = dispatcher.time.read();

@@ -2,8 +2,9 @@
  * The calls for sticky locks, which belong to a name and outlive their process.
  *
  * A caller may die while it waits, and must not leave a lock behind that lasts for days. So it waits for an ordinary
- * grant with a short lease, and then converts that grant into a sticky one. The conversion removes the grant's claim,
- * which is the secret of the call. So withdrawing the claim is always safe: it ends the short grant or nothing.
+ * grant with a lease of 10 s, called the short grant, and then converts that grant into a sticky one. The conversion
+ * removes the grant's claim, which is the secret of the call. So withdrawing the claim is always safe: it ends the
+ * short grant or nothing.
  */
 
 import { type AcquireOptions, IMMEDIATE_TIMEOUT_MS, checkKey, plan, wholeSeconds } from "../api/options.js";

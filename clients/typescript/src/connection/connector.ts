@@ -58,7 +58,8 @@ export class Connector {
       const started = this.time.now();
       const { tls } = this.options;
       const dialled = await this.dial();
-      // The trusted authorities were replaced during this dial, so its failure does not count.
+      // The dial has failed, but the CA file was read again meanwhile and has changed. Dial again at once with the new
+      // authorities.
       if (!("socket" in dialled) && tls !== this.options.tls) continue;
       let reason: DisconnectReason;
       if ("socket" in dialled) {
@@ -71,7 +72,8 @@ export class Connector {
       } else {
         reason = dialled;
         this.dispatcher.unreachable(this.index, reason);
-        // An address that was only followed as a leader's is dropped once no node names it.
+        // An address that is not configured was dialled only because a node named it as the leader's. Drop it once no
+        // node does.
         this.isStopped ||= this.dispatcher.routes.stopFollowing(this.index);
       }
       if (this.isStopped || this.dispatcher.isClosed) return;

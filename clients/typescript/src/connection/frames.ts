@@ -4,6 +4,9 @@
  * A frame is `[op: 1 byte][header][body]\n`. The op is a letter, and fixes the length of the header. The header is
  * binary and may contain a newline, so the search for the frame's end starts after it. Most requests have an owner,
  * which is an id that the reply repeats. Attributes are frames of their own, and precede the frame that they belong to.
+ *
+ * A claim is the random secret of one acquire call, which the server stores with its grant. A sticky lock belongs to a
+ * name, and outlives its process. A run is one execution of a job of `once`.
  */
 
 import type { AcquireRequest, Attributes, Command, Holder } from "../backend.js";
@@ -201,6 +204,8 @@ export function commandFrame(owner: bigint, command: Command): Buffer {
   // The header is: step (only `u`), seconds (not `x`), owner, token, claim (not `x`).
   const ownerAt = { x: 1, s: 5, u: 6 }[op];
   const body = label === undefined ? `${key} ${name}` : `${key} ${name} ${label}`;
+  // From `ownerAt` on come the owner (8 bytes), the token (8) and the claim (16). `ownerAt` counts the op's byte and
+  // the header does not, so the header has `ownerAt - 1 + 32` bytes.
   const frame = emptyFrame(op, op === "x" ? 16 : ownerAt + 31, body);
   frame.writeBigUInt64BE(owner, ownerAt);
   frame.writeBigUInt64BE(limit === undefined ? token : BY_NAME, ownerAt + 8);
@@ -213,7 +218,10 @@ export function commandFrame(owner: bigint, command: Command): Buffer {
   return frame;
 }
 
-/** Returns the frame that asks for the token of a name's grant. */
+/**
+ * Returns the frame that asks for the token of a name's grant. A claim whose bytes are all 0xff makes an `s` such a
+ * look-up. The server ignores its `seconds`, but refuses 0.
+ */
 export function lookUpFrame(owner: bigint, key: string, name: string): Buffer {
   return commandFrame(owner, { op: "s", key, name, seconds: 1, token: BY_NAME, claim: new Uint8Array(16).fill(0xff) });
 }
@@ -293,6 +301,7 @@ function frameEnd(bytes: Buffer, start: number): number | undefined {
   const header = HEADER_BYTES.get(op);
   if (header === undefined) throw new MalformedFrame(`unknown op ${JSON.stringify(op)}`);
   const end = bytes.indexOf(NEWLINE, start + 1 + header);
+  // Of the frames that later levels added, those in lower case, `U` and attributes may exceed the limit of level 1.
   const bytesMax = op >= "a" || op === "U" || op === "+" ? LONG_FRAME_BYTES_MAX : FRAME_BYTES_MAX;
   if ((end < 0 ? bytes.length : end) - start > bytesMax) {
     throw new MalformedFrame("a frame is too long");

@@ -6,19 +6,21 @@
  * - A frozen client, whose acquires would each block their key for a lease. Its pings stop, so the server drops them.
  * - A connection that died without a reset, as when a firewall has forgotten it. After 3 s without a byte, the session
  *   repeats its hello as a probe. A server replies to that at once, without a commit and whatever the identity's
- *   rights. After another 5 s the connection is dead. At level 1 the adapter's own probes do this job.
+ *   rights. After another 5 s the connection is dead. At protocol level 1, the releases of token 0 that level1.ts sends
+ *   do this job.
  * - A false alarm, which would fail the calls that do not retry. Any received byte counts as a reply, so a busy server
  *   keeps its connection. The silence is counted in ticks, so a blocked event loop counts as one tick.
  *
- * The keep-alive is a separate mechanism, for an idle connection that is outdated: its node still names a leader that
- * has been replaced. It handles:
+ * The keep-alive is a separate mechanism: one newline, which servers ignore. It is for an idle connection that is
+ * outdated: its node still names a leader that has been replaced. It handles:
  *
  * - A machine that was rebooted, so that the old connection would never announce that its node now leads. The machine
  *   answers the keep-alive with a reset. The keep-alive waits one tick, because a former leader may be closing the
  *   connection, and a reset could discard its refusals.
- * - A keep-alive that is never acknowledged. The kernel then stops its own probes, and keeps the dead connection for
- *   minutes, while its node may become leader. So a connection that is still outdated, silent and idle 5 s later is
- *   replaced. That is safe: it has no call to lose, and a healthy node would have announced the new leader.
+ * - A keep-alive that is never acknowledged. While it retransmits that byte, the kernel sends no TCP keep-alive probes,
+ *   and keeps the dead connection for minutes, while its node may become leader. So a connection that is still
+ *   outdated, silent and idle 5 s later is replaced. That is safe: it has no call to lose, and a healthy node would
+ *   have announced the new leader.
  */
 
 import { HELLO_KEY, KEEP_ALIVE, PING, releaseFrame } from "./frames.js";
@@ -36,7 +38,10 @@ const FIRST_PROBE_AFTER_TICKS = 2;
 /** The ticks for which a reply is awaited: 5 s, as long as a release is tried. */
 const ANSWER_TICKS = 10;
 
-/** A hello. The session need not track its reply, because a server may announce its level at any time. */
+/**
+ * A hello, which asks for the server's protocol level. The session need not track its reply, because a server may
+ * announce its level at any time.
+ */
 const PROBE = releaseFrame(0n, HELLO_KEY);
 
 /** A session, as its heartbeat sees it. */

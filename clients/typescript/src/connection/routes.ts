@@ -23,10 +23,11 @@
  * announces `n2`. The client cannot tell which connection is `n1`, so the two that still name it become outdated. (If
  * both names were configured, that would be unnecessary.)
  *
- * An outdated connection is not chosen, its announcement does not count, and its calls move. That avoids a silent
- * leader, and spares the successor's connection until it can serve. The first announcement on a connection outdates
- * nothing, because it may be old news. A connection stops being outdated when it announces anything, when its leader is
- * announced again without dispute, or when its turn comes after `LEADER_TIMEOUT_MS`.
+ * An outdated connection is not chosen, its announcement does not count, and its calls move. One of them may go to a
+ * former leader that no longer replies. Another may go to its successor, which would refuse a request that came too
+ * early, and so end the connection. The first announcement on a connection outdates nothing, because it may be old
+ * news. A connection stops being outdated when it announces anything, when its leader is announced again without
+ * dispute, or when its turn comes after `LEADER_TIMEOUT_MS`.
  */
 
 import { type DisconnectReason, TicketingError, isDistrust, isRefusal, unsentError } from "../errors.js";
@@ -52,7 +53,9 @@ type Announcement =
   | {
       readonly leader: number;
       readonly number: number;
-      /** True if the connection to that leader has ended since. */
+      /**
+       * True if the connection to that leader has ended since, so that this node will probably announce a successor.
+       */
       awaitsNews?: boolean;
     };
 
@@ -99,8 +102,9 @@ export class Routes<S> {
   /** The time since which neither `leader` nor `servingNode` is connected. */
   private leaderlessSince: number | undefined;
   /**
-   * When a call first found no leader after connections became outdated. Their timeout starts no
-   * earlier, or a client that was idle would begin with the silent node.
+   * The time at which a call first found no leader after connections became outdated. Their `LEADER_TIMEOUT_MS` starts
+   * no earlier. Otherwise it would run out while the client is idle, and the next call could go straight to a former
+   * leader that no longer replies.
    */
   private searchingSince: number | undefined;
   /** The leader's address, if a node refused a request for it and no leader has served since. */
@@ -147,8 +151,8 @@ export class Routes<S> {
   }
 
   /**
-   * Returns whether `address` is surely another node than the one at `index`. A configured address may
-   * be another name of a followed one.
+   * Returns whether `address` is surely another node than the one at `index`. That is so if `address` has an entry of
+   * its own, with one exception: a followed `address` may be another name of a configured node at `index`.
    */
   isOtherNode(index: number, address: string): boolean {
     const other = this.indexOf(address);
@@ -257,9 +261,12 @@ export class Routes<S> {
     const former = source.named ?? address;
     source.named = address;
     source.isOutdated = false;
+    // A node that changes its leader outdates those that still name the former one. If both leaders' addresses are
+    // configured, the client knows their connections, and `leaderAnnounced` simply switches.
     const areListed = this.isConfigured(this.indexOf(former)) && this.isConfigured(this.indexOf(address));
     const outdated = former === address || areListed ? [] : this.outdate(former, now);
-    // Outdated connections that name this leader were right after all, unless one that is not outdated disagrees.
+    // If every up-to-date connection that names a leader names this one, the outdated ones that name it too were right
+    // after all.
     const open = this.nodes.flatMap((node) => node.connected ?? []);
     if (open.every(({ isOutdated, named }) => isOutdated || named === undefined || named === address)) {
       for (const connected of open) connected.isOutdated &&= connected.named !== address;
@@ -300,9 +307,11 @@ export class Routes<S> {
     const leader = this.node(index);
     if (index === from) leader.refused = false;
     if (index === from && announcing) announcing.isOutdated = false;
-    // Don't trust others about a node that has refused or is outdated. It announces itself as soon as it can serve.
+    // The announcement is recorded. Two cases now keep the client from switching. First, the named node has refused a
+    // request or is outdated: it will announce itself as soon as it can serve.
     if (leader.refused || leader.connected?.isOutdated) return leader.connected ? undefined : index;
-    // Until a followed address is connected, it may be an unreachable name of the node that serves.
+    // Second, the client has a leader, and the address is a followed one without a connection yet. It may be an
+    // unreachable name of that same leader.
     if (!leader.connected && !this.isConfigured(index) && this.leaderSession() !== undefined) return index;
     const formerIndex = this.leader ?? this.servingNode;
     this.servingNode = undefined;
@@ -310,8 +319,9 @@ export class Routes<S> {
     const former = formerIndex === undefined ? undefined : this.node(formerIndex).connected;
     this.leader = index;
     this.updateLeaderless(now);
-    // If the former session is the same leader under an alias, it keeps its calls. A release that was repeated on the
-    // new session would not report success.
+    // The former session may go to the same leader under an alias: its node has named this followed address too. It
+    // then keeps its calls, because a release that was repeated on the new session would find its grant gone, and not
+    // report success.
     const isAlias = formerIndex !== from && former?.named === address && !this.isConfigured(index);
     if (former && formerIndex !== index && !isAlias) this.superseded(former.session);
     return index;
@@ -395,10 +405,12 @@ export class Routes<S> {
    */
   private earliestTry({ announced, since, isOutdated }: ConnectedNode<S>, searchingSince: number): number {
     if (isOutdated) return Math.max(this.leaderlessSince ?? since, searchingSince) + LEADER_TIMEOUT_MS;
-    // A followed address may be unreachable from here, and only another name of a configured one, so it is not worth a
-    // long wait. One that has just worked is, because this node may have gone silent long ago.
+    // A leader is worth waiting for if its address is configured, or was connected until it failed (`awaitsNews`). Any
+    // other address may be unreachable from here, and only another name of a configured node.
     const namesReachable =
       typeof announced === "object" && (announced.awaitsNews || this.isConfigured(announced.leader));
+    // Try the node soon in two cases. It has announced nothing and there is no sign of a cluster, so it may be a single
+    // server. Or its leader is not worth waiting for, and the client counts no configured node as the leader either.
     const isLeaderUnknown =
       announced === "nothing" ? !this.isCluster : !namesReachable && !this.isConfigured(this.leader);
     if (isLeaderUnknown) return since + ANNOUNCEMENT_TIMEOUT_MS;

@@ -14,6 +14,9 @@
  *
  * A cluster's leader announces itself before it decides an acquire. So a grant or a timeout without any announcement
  * proves a single server, which is an error if the client has other addresses: they would each grant the same lock.
+ *
+ * The level is the version of the protocol. From level 4 on, this client sends claims: secrets by which a server
+ * recognizes the attempts and the grant of one call. Below that, `level1` adapts the requests and replies.
  */
 
 import { DETAILS, LEADER_CHECK_KEY, type ReleaseOutcome } from "../backend.js";
@@ -70,7 +73,7 @@ export interface SessionEvents {
   unsupported(call: Call): void;
   /** A renewal is overdue, so another node may lead. */
   renewalOverdue(session: Session): void;
-  /** Replaces a connection whose probe got no reply. */
+  /** The connection stayed silent after the heartbeat had repeated the hello as a probe, and must be replaced. */
   foundDead(session: Session): void;
   /** Returns whether the node still names a leader that another node has reported as replaced. */
   isOutdated(session: Session): boolean;
@@ -175,6 +178,7 @@ export class Session {
   write(...queues: Set<Call>[]): void {
     const hasCalls = queues.some((queue) => queue.size > 0);
     const { heartbeat } = this;
+    // Continue only if the connection is open and free, and there is something to send.
     if (this.isWriting || this.endReason || !(hasCalls || this.wantsCheck || heartbeat.due)) return;
     const [now, at] = [this.time.now(), this.time.read()];
     const frames: Buffer[] = heartbeat.due ? [heartbeat.due] : [];
@@ -195,7 +199,7 @@ export class Session {
           unsupported.push(call);
           continue;
         }
-        // Acquires and the polls of watches may wait long for their replies, so they need the heartbeat.
+        // Acquires and the polls of watches (op "h") may wait long for their replies, so they need the heartbeat.
         if (call instanceof AcquireAttempt && !this.level1.isNeeded) heartbeat.beforeAcquire(frames);
         else if (call instanceof QueryCall && call.query.op === "h") heartbeat.start();
         const frame = this.frameOf(call, now, at);
@@ -213,15 +217,20 @@ export class Session {
   }
 
   /**
-   * Sends a leader check, and moves the client here if this node leads. A follower names the leader instead. No check
-   * is sent while a release is in flight.
+   * Like `checkLeader`, but a reply also counts as the node's announcement that it leads, so the client moves here. It
+   * is for a node that may lead although the client sends its requests elsewhere. While a release is in flight, it asks
+   * nothing.
    */
   askIfLeading(): void {
     this.isAskedIfLeading ||= this.releases.size === 0;
     this.checkLeader();
   }
 
-  /** Sends a leader check, unless a release is in flight, whose reply shows the same. */
+  /**
+   * Sends a leader check, unless a release is in flight, whose reply shows the same. Level 1 needs that reply to
+   * confirm the level and to count leases. Unlike `askIfLeading`, this does not make the reply count as an
+   * announcement.
+   */
   checkLeader(): void {
     this.wantsCheck ||= this.releases.size === 0;
     this.write();
@@ -252,7 +261,8 @@ export class Session {
 
   /** Ends a connection that stayed silent after a keep-alive, if its node still names a former leader. */
   replaceIfOutdated(): void {
-    // Replace only this one: the others work, and a name server may have failed together with the leader.
+    // Unlike `foundDead`, leave the other connections alone. They work, and if the former leader's machine also ran the
+    // name server, the client could not dial them again.
     if (this.events.isOutdated(this)) this.end({ kind: "replaced", detail: "no answer in time" });
   }
 
@@ -328,7 +338,8 @@ export class Session {
       claim.attemptNumber += 1;
       claim.openAttempts += 1;
       frame = claimedFrame(wait, owner, claim.secret, claim.attemptNumber, request);
-      // The grant has its slot only if the request asks for details.
+      // The holders of a shared lock are numbered. A grant has that number, its slot, only if the request asks for
+      // details.
       if (request.limit > 1) frame = withAttributes(frame, DETAILS);
     }
     this.events.attemptSent(attempt);
@@ -360,8 +371,8 @@ export class Session {
   /** Handles a renewal that has had no reply for `patienceMs`. `replies` is the count from when it was sent. */
   private renewalOverdue(replies: number, patienceMs: number): void {
     this.events.renewalOverdue(this);
-    // A new connection helps if only this one is dead. But closing makes the outcome of its attempts unknown, and with
-    // a short lease, a renewal is overdue too soon to justify that.
+    // A new connection helps if only this one is dead. But closing makes the outcome of its attempts unknown. So a
+    // connection with attempts is closed only if the silence was long enough, which it is not with a short lease.
     const mayClose = this.attempts.size === 0 || patienceMs >= SILENCE_MS_MIN;
     if (this.replies === replies && mayClose) this.endAsSilent();
   }
@@ -392,7 +403,8 @@ export class Session {
   }
 
   private handleReply(reply: Reply): void {
-    // A node whose lock table is stuck still replies to probes with its level, so those must not count as progress.
+    // The heartbeat repeats the hello as a probe, and even a node whose lock table is stuck replies with its level
+    // ("H"). So that reply counts as progress only while the level is unknown.
     if (reply.op !== "H" || this.level === 0) this.replies += 1;
     switch (reply.op) {
       case "g": // A grant.
@@ -401,6 +413,8 @@ export class Session {
         return this.handleRefusal(reply, this.singleServerError() ?? new TicketingError("timeout"));
       case "b": { // A refusal of one request.
         if (!this.attempts.has(reply.owner)) return this.handleQueryReply(reply);
+        // "silent" means that the server dropped the attempt because pings stopped, which is no error for the caller. A
+        // cause in the attributes (`namedRefusal`) replaces the one in the header.
         const error = reply.cause === "silent" ? undefined : refusalError(reply.cause);
         return this.handleRefusal(reply, namedRefusal(reply.attributes) ?? error);
       }
@@ -460,7 +474,7 @@ export class Session {
     // what has passed here.
     const term = { since: at, ms: leaseMs + Math.min(reply.waitedMs, elapsed(at, this.time.read())) };
     const grant = new Grant(attempt.sentUnder, token, leaseMs, term, this.time);
-    // An exclusive request does not ask for its slot.
+    // The only holder of an exclusive lock has slot 0, so its request did not ask. Level 1 has no slots.
     if (grant.claim.isStored) grant.slot = attempt.request.limit === 1 ? 0 : numberOf(reply.attributes?.slot);
     const error = this.singleServerError();
     // Release it on this connection, because no other address knows this grant.
@@ -498,6 +512,7 @@ export class Session {
       return this.handleReleaseReply(release, reply.op === "d" && reply.isReleased);
     }
     const sent = this.queries.get(reply.owner);
+    // The reply must have the key of a query in flight, and be a refusal ("b") or the reply that this query expects.
     if (sent?.call.query.key !== reply.key || (reply.op !== "b" && reply.op !== sent.call.query.op)) {
       throw new MalformedFrame("an answer without a request");
     }

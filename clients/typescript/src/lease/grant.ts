@@ -8,6 +8,9 @@
  * margin before its deadline, so that the work has time to stop. With a lease of 30 s and a margin of 10 s, that is
  * 20 s after the last renewal. `graceLeftMs` has the exceptions. A grant has no timer: a loss is noticed when its state
  * is read.
+ *
+ * The margin comes from the work budget, which is the time that the work needs to stop. If the caller sets no budget,
+ * the lock has the default margin: a third of the lease, and at most half of the maximum hold.
  */
 
 import type { Claim } from "../call/claim.js";
@@ -53,13 +56,17 @@ export class Grant {
   slot: number | undefined;
   /** The time before the deadline at which the lock counts as lost, so that the work has time to stop. */
   marginMs = 0;
-  /** One work budget, from the start of the work. During it, the margin does not apply to a maximum hold. */
+  /**
+   * The first work budget after the work starts. During it, a maximum hold that is near does not make the lock lost
+   * ahead of its deadline.
+   */
   grace: Term | undefined;
   /** True if `grace` suspends the margin of the lease too, because a block or a job has declared that budget. */
   hasFullGrace = false;
   /**
-   * True while the default margin does not apply, because no renewal has had time to fail, and the holder has not
-   * checked its lock. So a process that resumes from a stall inside the margin can still renew: see renewal.ts.
+   * True while the default margin is on hold, so that a process that resumes from a stall inside the margin can still
+   * renew. The margin applies again once a renewal has had time to fail (see renewal.ts), or the holder checks its lock
+   * inside the margin.
    */
   isMarginSuspended = false;
   /** The advice to add to the error after an expiry, if nothing renews the lease, in the background or by hand. */
@@ -85,6 +92,7 @@ export class Grant {
   /** Returns the time until the deadline, or 0 once the lock is lost. This is where an expiry is recorded. */
   remainingMs(): number {
     const ms = Math.min(this.msLeftOf(this.term), this.msLeftOf(this.maxHold));
+    // The lock is lost at its deadline, or inside the margin once no grace is left.
     const isDue = ms <= 0 || (ms <= this.marginMs && this.graceLeftMs() <= 0);
     if (isDue) this.recordLoss(this.isExtendable() ? "expired" : "max_hold");
     return this.lostBy ? 0 : ms;
@@ -93,6 +101,7 @@ export class Grant {
   /** Returns the time until the lock is lost unless it is renewed. */
   untilLostMs(): number {
     const ms = this.remainingMs();
+    // That is the start of the margin, or the end of the grace if that is later, but at most the deadline.
     return Math.max(0, ms - this.marginMs, Math.min(ms, this.graceLeftMs()));
   }
 
@@ -166,7 +175,8 @@ export class Grant {
 
   /** Ends, in the background, a grant that no caller has received. */
   giveBack(): void {
-    // The withdrawal of the claim ends the grant. At level 1 there is none, and the second call releases it.
+    // The first call withdraws the claim, the acquire's secret that the server stores with the grant, and that ends the
+    // grant. A server of level 1 stores no claim, so there the second call releases it by its token.
     this.claim.withdrawIfOpen();
     this.claim.grantUnused(this.token);
   }
@@ -195,6 +205,7 @@ export class Grant {
   private graceLeftMs(): number {
     // Only a lock that is renewed in the background has a grace, or a margin.
     if (!this.grace) return 0;
+    // The first budget counts if a block or a job has declared it, or if the deadline is a maximum hold.
     if (this.hasFullGrace || !this.isExtendable()) return this.msLeftOf(this.grace);
     return this.isMarginSuspended ? Infinity : 0;
   }

@@ -2,7 +2,8 @@
  * Renews the lease of one grant in the background. None of its timers keeps the process running.
  *
  * A lock counts as lost one margin before its lease ends. With a lease of 30 s and the default margin of 10 s, that is
- * 20 s after the last renewal. This handles:
+ * 20 s after the last renewal. The ticket's signal then tells the work to stop. The margin is the default one if the
+ * caller set no work budget. This handles:
  *
  * - A leader that fails. A renewal starts after a third of those 20 s, which leaves two thirds to find the next leader.
  * - A process that stalls, and resumes inside the default margin, say 24 s after the last renewal. Nothing shows that
@@ -38,8 +39,9 @@ const TRY_TICKS = 4;
 const COLLECT_MS = 250;
 
 /**
- * The shortest lease whose renewal may start through {@link soon}. A renewal is due after a sixth of the lease at the
- * earliest, and must be set up by then.
+ * The shortest lease whose renewal may start through {@link soon}. The margin is at most half of the lease, and a
+ * renewal is due after a third of the rest. That is a sixth of the lease at the earliest, and it must be set up by
+ * then.
  */
 export const SOON_LEASE_MS_MIN = 6 * COLLECT_MS;
 
@@ -47,8 +49,8 @@ export const SOON_LEASE_MS_MIN = 6 * COLLECT_MS;
 const collected = new WeakMap<Backend, Set<() => void>>();
 
 /**
- * Calls `start` within 250 ms, with one timer for all callers. Most blocks have ended by then, and so never need timers
- * of their own.
+ * Calls `start` within 250 ms, with one timer for all callers. Most calls of `withLock` have ended by then, and so
+ * never need timers of their own.
  */
 export function soon(backend: Backend, time: Time, start: () => void): Timer {
   const starts = collected.get(backend) ?? new Set();
@@ -104,8 +106,9 @@ export class Renewal {
   /** Sets the timer for the next renewal, at least `pauseMs` from now. */
   private schedule(pauseMs: number): void {
     const { grant } = this;
-    // A renewal is due when two thirds of the time from a renewal to the lost signal are left. At the maximum hold none
-    // is due. The timer then only reports the loss, so it must not be early.
+    // A renewal is due when two thirds of the time from a renewal to the lost signal are left: with a lease of 30 s and
+    // a margin of 10 s, 6.7 s after the last one. At the maximum hold none is due. The timer then only reports the
+    // loss, so it must not be early.
     const dueMs = grant.isExtendable()
       ? grant.remainingMs() - grant.marginMs - ((grant.leaseMs - grant.marginMs) * 2) / 3
       : grant.untilLostMs() + RETRY_PAUSE_MS;
@@ -118,8 +121,9 @@ export class Renewal {
     this.timer?.cancel();
     if (grant.loss || !this.isWanted()) return this.stop();
     this.isRenewing = true;
-    // The try gets at most a quarter of the time from a renewal to the margin. A renewal that succeeds in time leaves
-    // at least a third of that time, so the next try ends before the next margin.
+    // The try gets at most a quarter of the time from a renewal to the margin. Suppose that this time is 20 s, and a
+    // renewal that was sent after 6.7 s succeeds just before the 20 s have passed. The next margin then begins 6.7 s
+    // later, a third of that time, so the next try still ends before it.
     const tryMs = Math.min(TRY_MS_MAX, (grant.leaseMs - grant.marginMs) / 4);
     if (this.hasDefaultMargin && !this.tryTimer) this.countTicks(TRY_TICKS, tryMs / TRY_TICKS);
     // Keep trying until the margin begins. After a stall it has begun already, and the renewal gets one try.
