@@ -7,13 +7,19 @@ import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 
 /**
- * Runs the acquire calls of a {@link Dispatcher}. The dispatcher and the sessions report what happens to a call, and
- * this class decides whether it ends, waits, or makes another attempt. All methods need the dispatcher's lock.
+ * Runs the acquire calls of a {@link Dispatcher}. The dispatcher and the sessions (its connections) report what happens
+ * to a call, and this class decides whether it ends, waits, or makes another attempt. All methods need the dispatcher's
+ * lock.
  *
  * <p>A {@link Call.Acquire} is one call, and its {@code answer} is the future that the caller waits for. An
  * <i>attempt</i> is one request of that call. {@link AcquireState} tracks the newest attempt: unsent, sent, late (past
  * the call's deadline) or cancelled (the caller has gone). All attempts share one secret, the <i>claim</i>. An attempt
- * is <i>open</i> if it was sent under the claim and no reply has refused it, so it may hold the key.
+ * is <i>open</i> if it was sent under the claim and no reply has refused it, so it may hold the key. Only below
+ * protocol level 4 does an attempt go without the claim, and {@code isClaimed} is then false.
+ *
+ * <p>There are two time limits. The call's <i>deadline</i> is the end of the time that its caller allowed. Each request
+ * also carries a <i>wait</i> in whole seconds, after which the server replies with a timeout. That moment is
+ * {@code waitEnd}.
  *
  * <p>Handles: a grant whose reply was lost. Suppose that the leader grants attempt 1, and dies before it replies. If
  * the call retries, attempt 2 replaces that grant, because it has the same claim. If the call fails instead, it
@@ -114,14 +120,14 @@ final class Acquires {
     /** Handles a grant for an older attempt, which was set aside. No caller ever receives such a grant. */
     void grantIgnored(Call.Acquire call) {
         // Normally the next attempt replaces the grant, or the call withdraws it when it fails. But if the call has
-        // already withdrawn its claim, that withdrawal may have arrived before this attempt did.
+        // already withdrawn its claim, that withdrawal may have arrived before this attempt did. So send another.
         if (call.withdrawal != null) withdraw(call);
     }
 
     /** Handles a timeout, or the "busy" reply of protocol level 1, which names no cause. */
     void notGranted(Call.Acquire call, AcquireState.Event reply) {
         if (reply == AcquireState.Event.TIMED_OUT && call.isPartial() && canRetry(call)) {
-            // Only this request's wait has expired. The call's wait is longer.
+            // This request's wait has expired, but it covered only a part of the call's wait.
             dispatcher.submit(prepareNextAttempt(call));
         } else {
             applyEvent(call, reply, null);
@@ -138,6 +144,8 @@ final class Acquires {
             else applyEvent(call, AcquireState.Event.TIMED_OUT, null);
             return;
         }
+        // Only a temporary cause is waited out, and only by a call that has the retry option and time left. A call with
+        // a wait of zero (isImmediate) is a single try.
         if (!cause.isPassing() || call.request.isImmediate() || !canRetry(call)) {
             fail(call, cause.exception());
             return;
@@ -159,7 +167,13 @@ final class Acquires {
                 });
     }
 
-    /** Handles the end of a session for each attempt on it. Returns the calls that must be sent on another session. */
+    /**
+     * Handles the end of a session for each attempt on it. Returns the calls that must be sent on another session.
+     *
+     * <p>A session ends in one of three ways: the connection is lost, the node refuses the auth token, or the node
+     * refuses to serve, as a follower does. The branches below send a call again in each case, if that is allowed. Any
+     * other call ends.
+     */
     List<Call.Acquire> sessionEnded(Session session, DisconnectReason reason) {
         AcquireState.Event event = reason.event();
         List<Call.Acquire> rerouted = new ArrayList<>();
@@ -167,11 +181,13 @@ final class Acquires {
             // If the node has served a later request, it was the leader, and had this attempt in its queue.
             call.wasQueued |= session.hasAnsweredSince(call.sentAt);
             if (event == AcquireState.Event.SESSION_LOST && canRetry(call)) {
-                // The attempt may have been granted. The next one replaces that grant, unless there was no claim.
+                // The attempt may have been granted. With a claim, the next attempt replaces that grant. Without one,
+                // its outcome stays unknown, which isLost records for fail().
                 call.isLost |= !call.isClaimed;
                 rerouted.add(prepareNextAttempt(call));
             } else if (event == AcquireState.Event.AUTH_REFUSED && call.isLasting() && canAttemptAgain(call)) {
-                // The auth token may be in rotation. A call with retry waits for a connection with the new one.
+                // An operator may be replacing the auth token. A call with retry and a wait above zero (isLasting)
+                // waits for a connection that has the new token.
                 rerouted.add(prepareNextAttempt(call));
             } else if (call.state.after(event) == AcquireState.Action.REROUTE) {
                 // The node refused the whole connection, so the attempt was not executed, and is safe to send again.
@@ -180,7 +196,8 @@ final class Acquires {
                 applyEvent(call, event, reason.detail());
             }
         }
-        // Failing one call above can end others: that of the same set of keys, or all calls if the client is closing.
+        // Failing one call above can end others that are already in the list, as when they belong to the same lockAll,
+        // or the client is closing.
         rerouted.removeIf(call -> !calls.contains(call));
         return rerouted;
     }
@@ -199,20 +216,22 @@ final class Acquires {
 
     /**
      * Ends a call with an error, and withdraws its claim if an attempt is open. {@code exception} describes only the
-     * last event, so it is replaced if the call's earlier attempts make it untrue.
+     * last event, so it is replaced if the call's earlier attempts make it untrue. An error is <i>definitive</i> if it
+     * promises the caller that the call holds nothing.
      */
     void fail(Call.Acquire call, TicketingException exception) {
         TicketingException.Reason reason = exception.reason();
-        // Three replies also cover the earlier attempts. A timeout proves that the claim does not hold the key. If one
-        // attempt is forbidden, all are. And if a sticky lock's name already holds the key, the call continues by name,
-        // while the claim is withdrawn.
+        // Three replies settle the earlier open attempts too. A timeout proves that the claim does not hold the key. If
+        // one attempt is forbidden, all are. And if the name of a sticky lock already holds the key, Sticky continues
+        // with that name's grant, while the claim is withdrawn.
         boolean provesNotHeld = reason == TicketingException.Reason.TIMEOUT || exception instanceof ForbiddenException
                 || exception.refusal == Cause.HELD_BY_NAME;
         boolean isUnserved =
                 reason == TicketingException.Reason.NO_LEADER || reason == TicketingException.Reason.NOT_CONNECTED;
         TicketingException reported = exception;
         if (exception.isDefinitive() && (call.isLost || call.openAttempts > 0 && !provesNotHeld)) {
-            // A definitive error promises that nothing is held, but an earlier attempt may hold the key.
+            // An earlier attempt may hold the key, so the error cannot stay definitive. Either that attempt was lost
+            // without a claim (isLost), or it is still open and the last event was none of those three replies.
             String detail = "a request was lost, and then: " + exception.getMessage();
             reported = new TicketingException(TicketingException.Reason.INDETERMINATE, detail);
         } else if (isUnserved && call.wasQueued) {
@@ -231,6 +250,7 @@ final class Acquires {
         call.answer.completeExceptionally(new IllegalArgumentException(why));
     }
 
+    /** Returns whether the call has the retry option, and {@link #canAttemptAgain} allows another attempt. */
     private boolean canRetry(Call.Acquire call) {
         return call.request.options().retry() && canAttemptAgain(call);
     }
@@ -249,7 +269,10 @@ final class Acquires {
         return prepareNextAttempt(call);
     }
 
-    /** Gives the call a new owner id, so that a reply to the old attempt cannot be taken for one to the new. */
+    /**
+     * Gives the call a new owner id, and marks it as unsent. A reply echoes the owner id of its request, so a reply to
+     * the old attempt cannot be taken for one to the new.
+     */
     private Call.Acquire prepareNextAttempt(Call.Acquire call) {
         call.owner = dispatcher.nextOwner();
         return markUnsent(call);
@@ -341,8 +364,13 @@ final class Acquires {
         call.timer = time.after(Math.max(0, delay), step);
     }
 
+    /**
+     * Handles the timer of {@link #setDeadline}: the call's deadline, or the limit for a late or cancelled attempt's
+     * reply.
+     */
     private void deadlinePassed(Call.Acquire call) {
-        // The request's wait was rounded up to whole seconds, so its reply may be due after the call's deadline.
+        // The request's wait was rounded up to whole seconds, so its reply may be due after the call's deadline. Then
+        // wait until it is due.
         long owedIn = call.state == AcquireState.SENT ? call.waitEnd - time.now() : 0;
         if (owedIn > 0) setDeadline(call, owedIn);
         else applyEvent(call, AcquireState.Event.DEADLINE, null);

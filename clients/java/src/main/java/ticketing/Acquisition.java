@@ -17,6 +17,8 @@ final class Acquisition extends Pending<Ticket> {
     Acquisition(Backend backend, Call.AcquireRequest request) {
         this.backend = backend;
         call = backend.acquire(request);
+        // If this client holds the key itself, the call may be waiting for its own caller. The holdings then log a
+        // warning after 30 s, and add a note to a timeout.
         backend.holdings.warnIfBlocked(call, backend.time);
         call.answer.whenComplete(
                 (grant, failure) -> {
@@ -36,7 +38,7 @@ final class Acquisition extends Pending<Ticket> {
         return covers(granted.lease.remaining(), call.request.options());
     }
 
-    /** Returns whether what remains of a lease is enough for the caller's work budget. */
+    /** Returns whether what remains of a lease covers the caller's work budget, the time that its work needs. */
     static boolean covers(Duration remaining, AcquireOptions options) {
         return !remaining.isZero() && remaining.compareTo(options.workBudget()) >= 0;
     }

@@ -72,12 +72,18 @@ abstract class Backend {
      */
     abstract void countJobs(int change);
 
-    /** Returns a problem that may explain why renewals got no reply, such as refused credentials, or null. */
+    /**
+     * Returns a problem that may explain why renewals got no reply, such as refused credentials, or null if none is
+     * known. It goes into the message of a lost lock.
+     */
     TicketingException obstacle() {
         return null;
     }
 
-    /** Returns an error that explains why no leader is serving this client, or null if one is. */
+    /**
+     * Returns an error that explains why no leader is serving this client, or null if one is. A call of {@code once}
+     * polls this while it waits, to warn of a long outage.
+     */
     TicketingException outage() {
         return null;
     }

@@ -6,8 +6,9 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.BiFunction;
 
 /**
- * Keeps resending the releases and withdrawals that got no reply in their first 5 s, for calls with the retry option.
- * All methods need the dispatcher's lock.
+ * Keeps resending the releases and withdrawals that got no reply in their first 5 s, for calls with the retry option. A
+ * <i>withdrawal</i> ends whatever a failed or cancelled acquire may hold or wait for. All methods need the dispatcher's
+ * lock.
  *
  * <p>Handles: a key that stays locked for the rest of its lease, because its holder finished during an outage. The
  * request is repeated until a leader replies. It names the call's secret {@link Claim}, so however late it arrives, it
@@ -26,7 +27,10 @@ final class Backlog {
     /** The maximum number of waiting requests: as many as the locks that a cluster can hold. */
     private static final int WAITING_MAX = 65_536;
 
-    /** The maximum number of requests in flight. They share the server's 512 places with renewals. */
+    /**
+     * The maximum number of requests in flight. A server pauses reading when 512 releases, withdrawals and renewals are
+     * in flight, so the backlog leaves most of that room to the others.
+     */
     private static final int IN_FLIGHT_MAX = 64;
 
     private record Unanswered(Call.Query query, long deadline) {}
@@ -44,7 +48,10 @@ final class Backlog {
         this.send = send;
     }
 
-    /** Takes over a release or withdrawal that got no reply. Returns false if it will not be resent. */
+    /**
+     * Takes over a release or withdrawal that got no reply, and returns whether it will be resent. That needs a claim
+     * whose call qualifies ({@code hasBacklog}), an open client, and room in the queue.
+     */
     boolean add(Call.Query failed) {
         if (failed.claim == null || !failed.claim.hasBacklog || isClosed || waiting.size() >= WAITING_MAX) return false;
         Call.Query query = new Call.Query(Call.Query.Kind.BACKLOGGED, failed.key, failed.patience, failed.frame);

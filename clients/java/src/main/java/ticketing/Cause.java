@@ -11,7 +11,7 @@ enum Cause {
     DISK_FULL("the leader's disk is full"),
     FORBIDDEN("the identity lacks a right for this key (sticky, for a lease or record above 250 s),"
             + " or the lease exceeds its maximum hold"),
-    /** The call's claim already holds the key or waits for it, under the same or a later attempt. */
+    /** The same or a later attempt of this call, known by its {@link Claim}, already holds or awaits the key. */
     REPEATED("the request was repeated"),
     /** A later attempt of the same call, or its withdrawal, removed this attempt from the queue. */
     SUPERSEDED("the request was replaced or withdrawn"),

@@ -196,7 +196,7 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
     @Override
     public <T, E extends Exception> T withLock(String key, AcquireOptions options, Work<T, E> work)
             throws E, InterruptedException {
-        // A scoped request is renewed even if the options do not ask for it.
+        // scoped() has the lock renewed even if the options do not ask for it.
         var request = Call.AcquireRequest.starting(key, options, backend.time.now()).scoped();
         Ticket ticket = Pending.await(backend, () -> new Acquisition(backend, request));
         T done;
@@ -208,8 +208,9 @@ public sealed class Client implements Locker, AutoCloseable permits MemoryClient
             Answers.beforeExit(ticket.startRelease());
             throw failure;
         }
-        // The work is done, so an interrupt must not end this wait. If the release gets no reply, the client's own
-        // clock decides whether the lock was held.
+        // The work is done, so an interrupt must not end this wait. The outcome is NOT_CURRENT if the lock was lost. If
+        // it was still held by the client's own clock, and the release fails, the outcome is null, which counts as
+        // success.
         ReleaseOutcome outcome = ticket.startRelease().exceptionally(unanswered -> null).join();
         if (outcome != ReleaseOutcome.NOT_CURRENT) return done;
         throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);

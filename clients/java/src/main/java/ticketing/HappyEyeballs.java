@@ -63,7 +63,8 @@ final class HappyEyeballs {
                 if (result == null) continue;
                 if (result.connection != null) return keep(result.connection);
                 unfinished--;
-                // Report the most telling failure: a TLS or protocol error explains more than an unreachable address.
+                // Keep the first failure, but let a TLS or protocol error replace it. Those explain more than an
+                // unreachable address, whose kind is LOST.
                 if (failure == null || result.failure.reason.kind() != DisconnectReason.Kind.LOST) {
                     failure = result.failure;
                 }
@@ -113,6 +114,7 @@ final class HappyEyeballs {
         for (InetAddress to : resolved) (to.getClass() == resolved[0].getClass() ? preferred : others).add(to);
         Queue<InetAddress> ordered = new ArrayDeque<>();
         while (ordered.size() < Math.min(resolved.length, ADDRESSES_MAX)) {
+            // The family of the first address takes the even places. Once a family runs out, the other takes the rest.
             boolean takesPreferred = others.isEmpty() || !preferred.isEmpty() && ordered.size() % 2 == 0;
             ordered.add((takesPreferred ? preferred : others).remove());
         }

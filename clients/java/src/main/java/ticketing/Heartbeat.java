@@ -113,6 +113,7 @@ final class Heartbeat {
      * probe is not tracked, because it only states the protocol level, which a server may send at any time.
      */
     void put(ByteBuffer out) {
+        // A hello is written as a release of token 0 with a special key.
         if (isProbeDue) Frames.putRelease(out, 0, Frames.keyBytes(Frames.HELLO_KEY));
         else if (isPingDue) Frames.putPing(out);
         else if (isKeepAliveDue) Frames.putKeepAlive(out);
@@ -129,9 +130,9 @@ final class Heartbeat {
     /**
      * Replaces the session if it is still outdated, silent and idle after {@code ticksLeft} more ticks.
      *
-     * <p>Handles: a keep-alive that is never acknowledged. The kernel then stops its own probes, and keeps the dead
-     * connection for minutes, by which time its node may lead again. Replacing it is safe: it has no call to lose, and
-     * a healthy node would have announced the new leader.
+     * <p>Handles: a keep-alive that is never acknowledged. While sent bytes are unacknowledged, the kernel suspends
+     * TCP's own keep-alive, and retransmits for minutes. By then the node behind this dead connection may lead again.
+     * Replacing it is safe: it has no call to lose, and a healthy node would have announced the new leader.
      */
     private void replaceIfStillSilent(int ticksLeft) {
         if (!isSilent) return;

@@ -35,6 +35,7 @@ final class Input {
         if (text == null) {
             throw new IllegalArgumentException("the file is not UTF-8, or UTF-16 with a byte order mark: save it as UTF-8");
         }
+        // This matches any ASCII control character except a tab and a newline.
         if (has(text, "\\p{Cntrl}&&[^\t\n]")) {
             throw new IllegalArgumentException("the file has a control character: save it as UTF-8, without colour codes");
         }
@@ -86,8 +87,9 @@ final class Input {
     }
 
     /**
-     * Returns whether a line is a comment, such as {@code # text} or {@code #####}. A marker is not enough, because a
-     * secret such as {@code ;k3J9x} may begin with one.
+     * Returns whether a line is a comment. It must start with a marker, and either contain whitespace ({@code # text})
+     * or have no letter or digit ({@code #####}). A marker alone is not enough, because a secret such as {@code ;k3J9x}
+     * may begin with one.
      */
     private static boolean isComment(String line) {
         boolean isMarked = line.startsWith("#") || line.startsWith(";") || line.startsWith("//");

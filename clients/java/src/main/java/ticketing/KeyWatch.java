@@ -77,6 +77,7 @@ final class KeyWatch {
             // A listener may have stopped the watch.
             if (!isStopped) start();
         } else if (contactChanged != null && Answers.hasReason(failure, TicketingException.Reason.NO_LEADER)) {
+            // Only a user's watch has contactChanged. It outlasts an outage here, and a busy server in the next branch.
             setContact(false);
             start();
         } else if (contactChanged != null && isServerBusy(failure)) {

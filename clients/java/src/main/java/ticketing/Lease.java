@@ -9,13 +9,16 @@ import java.util.function.Consumer;
 
 /**
  * The state behind a {@link Ticket}, from the grant until its release or loss. It counts the lease on the client's
- * clock, sends renewals and the release, and gives the <i>lost signal</i>, which tells the work to stop.
+ * clock, sends renewals and the release, and gives the <i>lost signal</i>, which tells the work to stop. A loss is
+ * final, because the work may already have acted on it.
  *
- * <p>A renewed lock counts as lost one <i>margin</i> before its lease ends, so that the work has time to stop. With the
- * default lease of 30 s, the margin is 10 s: a renewal is due after 6.7 s, and if none succeeds, the signal comes after
- * 20 s. A lock without automatic renewal has no margin. A <i>maximum hold</i>, set by the caller or by the server for
- * the identity, limits the lock however often it is renewed. A loss is final, because the work may already have acted
- * on it.
+ * <p>A renewed lock counts as lost one <i>margin</i> before its lease ends, so that the work has time to stop. The
+ * margin is the caller's <i>work budget</i>, the time that its work needs to finish a step or to stop, or else a third
+ * of the lease. It is at most half the lease. With the default lease of 30 s, the signal comes after 20 s unless a
+ * renewal succeeds, and a renewal is due after a third of that, 6.7 s. A lock without automatic renewal has no margin.
+ *
+ * <p>A <i>maximum hold</i>, set by the caller or by the server for the client's identity, limits the lock however often
+ * it is renewed.
  *
  * <p>{@link #left} decides when the signal is due, and {@link Renewer} decides when to renew. The backend's lock
  * guards the fields that are not volatile. Times are in ns.
@@ -47,7 +50,10 @@ final class Lease {
     /** When the lost signal is due, as last computed by {@link #left}. */
     private long lostAt;
 
-    /** When the margin begins. This is before {@code lostAt} only while the signal waits for a late renewal. */
+    /**
+     * When the margin begins. This is normally {@code lostAt}. It is earlier only while the signal waits for a <i>late
+     * renewal</i>, one that could not start on time, as after a pause of the process.
+     */
     private volatile long marginAt;
 
     /** The explanation for logs and errors. Its first value is for a loss that only the release's reply reveals. */
@@ -69,7 +75,7 @@ final class Lease {
 
     private ClockReading heldSince;
 
-    /** The time after {@code heldSince} at which the work has had one full work budget. */
+    /** The time after {@code heldSince} at which the work has had one full work budget. See {@link #left}. */
     private long firstBudgetEnd;
 
     /** The renewals in flight. */
@@ -114,6 +120,7 @@ final class Lease {
      * late renewal.
      */
     boolean isLost() {
+        // remaining() gives the signal if that is due. It is also zero after a release, so the signal decides.
         return remaining().isZero() && loss.isDone();
     }
 
@@ -174,7 +181,8 @@ final class Lease {
     }
 
     /**
-     * Returns the outcome of a release that began while the lock was held, and logs a loss.
+     * Returns the outcome of a release that began while the lock was held, and logs a loss. A reply of "not current"
+     * counts as a loss if it arrives before the lease ends, and otherwise becomes {@code OVER}.
      *
      * <p>Handles: work that ends in time, during an outage that delays its release until the lease has expired. The
      * reply is then "not current" whether or not the lock was held while the work ran, and a caller that took it for a
@@ -225,6 +233,7 @@ final class Lease {
 
     /** Extends the lease after a success, and loses the lock after a refusal. Any other failure changes nothing. */
     private void applyRenewal(Backend.Renewal renewed, int askedSeconds, Throwable failure) {
+        // A failure with the reason BUSY means that the server refused the renewal.
         if (failure == null) {
             grant = grant.renewed(renewed);
             isCapped = renewed.lasts() < askedSeconds * 1_000_000_000L;
@@ -246,8 +255,9 @@ final class Lease {
         long left = Math.min(grant.remaining(now), maxHoldLeft(now));
         long lostIn = left - grant.margin();
         boolean isAtMaxHold = isAtMaxHold(now);
-        // The grant promised one full work budget. So the margin must not cut into that budget in withLock or once, or
-        // at a maximum hold. With a budget of 6 s and a maximum hold of 8 s, the signal comes after 6 s, not 4 s.
+        // The grant promised one full work budget. So the margin must not cut into that budget in withLock or once
+        // (isBlock), or at a maximum hold. Take a budget of 6 s and a maximum hold of 8 s. The margin is capped at half
+        // the hold, 4 s, which would put the signal at 4 s. This moves it to 6 s.
         if (isBlock || isAtMaxHold) lostIn = Math.max(lostIn, firstBudgetEnd - now.since(heldSince));
         marginAt = now.awake() + Math.min(left, lostIn);
         // After a pause of the process, let the signal wait for one renewal. At a maximum hold that would add nothing.
@@ -284,6 +294,8 @@ final class Lease {
     long renewalDueIn() {
         long left = left();
         ClockReading now = backend.time.read();
+        // A renewal is due one interval after the start of the current lease. So this is the interval, less the part of
+        // the lease that is used up.
         return isAtMaxHold(now) ? left : grant.remaining(now) - grant.lease() + grant.renewalInterval();
     }
 
@@ -308,7 +320,8 @@ final class Lease {
     /** Loses the lock because its time has run out, and reports whether the lease or a maximum hold was the limit. */
     private void expire() {
         if (isEnded) return;
-        // MemoryClient.expire can end a lease before the maximum hold that it would have reached.
+        // The reason is MAX_HOLD if the lease reaches a maximum hold. The exception is a lease that the in-memory
+        // backend has ended while the hold had time left, as MemoryClient.expire does.
         boolean isEarly = grant.expired().isDone() && maxHoldLeft(backend.time.read()) > 0;
         lose(!isEarly && isAtMaxHold(backend.time.read()) ? Loss.MAX_HOLD : Loss.EXPIRED);
     }
@@ -328,11 +341,13 @@ final class Lease {
     private String explainExpiry() {
         // withLock always asks for renewal, so it lacks a renewer only if the leader is below protocol level 4.
         if (renewer == null && isBlock) return "the leader cannot renew a lease: finish upgrading the servers";
-        // A program may renew by hand so that a stall frees the key. Automatic renewal would defeat that.
+        // A program may renew by hand so that a stall frees the key. So do not advise automatic renewal, which would
+        // defeat that.
         if (renewer == null && isRenewedByHand) return null;
         if (renewer == null) return "use AcquireOptions.withRenew() for work that can outlast its lease";
-        // Blame the cluster only if a renewal got no reply. After a pause of the process, or after the client was
-        // closed, a node that happens to be down is not the cause.
+        // The obstacle is a fault in reaching the cluster, such as refused credentials. Report it only if a renewal was
+        // tried and has not succeeded. After a pause of the process, or after the client was closed, a node that
+        // happens to be down is not the cause.
         TicketingException obstacle = renewer.isUnanswered() ? backend.obstacle() : null;
         return obstacle == null ? null : obstacle.getMessage();
     }

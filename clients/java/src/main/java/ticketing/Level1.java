@@ -5,8 +5,9 @@ import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * Adapts a {@link Session} to a leader at protocol level 1, which has only plain locks: no claims, labels or renewal. A
- * leader that offers level 2 or 3 is treated the same. All methods need the dispatcher's lock.
+ * Adapts a {@link Session} to a leader at protocol level 1, which has only plain locks: no labels, no renewal, and no
+ * {@link Claim}, the secret that identifies an acquire. A leader that offers level 2 or 3 is treated the same. All
+ * methods need the dispatcher's lock.
  *
  * <p>A grant at that level does not report how long it waited. Counting its lease from the request would waste the
  * whole wait. So while an acquire waits, the session sends a <i>probe</i> each second, unless a release is in flight
@@ -56,8 +57,9 @@ final class Level1 {
     }
 
     /**
-     * Returns the grant for an acquire that was sent without a claim. Its lease counts from the newest release that got
-     * a reply, or from the acquire if that was sent later. It is never renewed, even for {@code withLock}.
+     * Returns the grant for an acquire that was sent without a claim. Its lease counts from when the newest answered
+     * release was sent ({@code session.answered}), or from the acquire if that was sent later. It is never renewed,
+     * even for {@code withLock}.
      */
     Grant grant(Call.Acquire call, long token) {
         ClockReading since = session.hasAnsweredSince(call.sentAt) ? session.answered : call.sentAt;

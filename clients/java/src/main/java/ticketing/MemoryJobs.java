@@ -11,8 +11,9 @@ import java.util.regex.Pattern;
 
 /**
  * The in-memory client's stand-in for what a cluster knows about jobs: which run a schedule names, how many attempts a
- * run has had, and each job's last success. The records of runs are sticky locks, so {@link MemoryTable} keeps those.
- * Results are the attributes that a server would reply with. All methods need the table's lock.
+ * run has had, and each job's last success. A <i>run</i> is one occurrence of a job, and a <i>tick</i> is a time at
+ * which a schedule fires. The records of runs are sticky locks, so {@link MemoryTable} keeps those. Results are the
+ * attributes that a server would reply with. All methods need the table's lock.
  */
 final class MemoryJobs {
     /** A call up to this many seconds before a full minute already belongs to that minute, as on a server. */
@@ -47,6 +48,8 @@ final class MemoryJobs {
             throw new UnsupportedException("bad_attribute", "schedule: expected " + expected);
         }
         long now = asked.number("now", Long.MAX_VALUE);
+        // A queued task gives the time that it was scheduled for in "at". That selects the run, while the due time
+        // still follows from "now".
         long named = tick(Objects.requireNonNullElse(asked.number("at", Long.MAX_VALUE), now));
         Attributes id = Attributes.NONE.with("id", Instant.ofEpochSecond(named).toString().replace(":00Z", "Z"));
         Attributes ticks = id.with("tick", named).with("next", named + 60);

@@ -21,7 +21,8 @@ import java.util.stream.Stream;
  * The backend of a {@link MemoryClient}: a lock table in memory that behaves like a server's, with queues, leases,
  * sticky locks, the records of runs, and watches.
  *
- * <p>As on a server, a sticky lock is a grant with a holder's <i>name</i>. The <i>record</i> of a run is a sticky lock
+ * <p>As on a server, a sticky lock is a grant with a holder's <i>name</i>. It starts as a <i>short grant</i>, an
+ * ordinary one of 10 s, which a step then converts. The <i>record</i> of a run of {@link Client#once} is a sticky lock
  * on {@code key@id} under the name {@code once}.
  *
  * <p>Completing a future runs its callbacks at once, and they can call this table again. So each method makes the table
@@ -117,12 +118,14 @@ final class MemoryTable extends Backend {
     @Override
     synchronized Call.Acquire acquire(Call.AcquireRequest request) {
         Call.Acquire call = new Call.Acquire(0, request);
-        // Skip the queued failures that this call would have retried with a real server.
+        // Skip the queued failures that this call would have retried with a real server: a lost request if it has the
+        // retry option, and a busy server if it also has a wait above zero (isLasting).
         while (request.options().retry() && failures.peek() == TicketingException.Reason.INDETERMINATE
                 || call.isLasting() && failures.peek() == TicketingException.Reason.BUSY) {
             failures.remove();
         }
-        // A full queue refuses a call, unless it is an immediate try, which never waits, or would retry until it fits.
+        // A full queue refuses a call that would wait in it, and has no retry option. An immediate try never waits, and
+        // a call with retry would try again until it fits.
         boolean isFull = stateOf(call.key).waiters.size() >= WAITERS_MAX && !request.isImmediate() && !call.isLasting();
         if (!failures.isEmpty() || isFull) {
             TicketingException.Reason reason = failures.isEmpty() ? TicketingException.Reason.BUSY : failures.remove();
@@ -149,6 +152,7 @@ final class MemoryTable extends Backend {
     synchronized CompletableFuture<ReleaseOutcome> release(String key, long token, long timeout) {
         // This throws for an invalid key, as the real client does.
         Frames.keyBytes(key);
+        // After a close, releases still work for as long as a job of once() is running.
         if (isClosed && runningJobs == 0) return closed();
         boolean wasHeld = free(stateOf(key), token);
         return CompletableFuture.completedFuture(wasHeld ? ReleaseOutcome.RELEASED : ReleaseOutcome.NOT_CURRENT);
@@ -171,7 +175,20 @@ final class MemoryTable extends Backend {
         return release(key, held != null && (token == 0 || token == held.grant.token()) ? held.grant.token() : 0);
     }
 
-    /** Executes a step of a sticky lock or a run, by the rules in section 12 of docs/reference/PROTOCOL.md. */
+    /**
+     * Executes a step of a sticky lock or a run, by the rules in section 12 of docs/reference/PROTOCOL.md. The cases
+     * come in this order:
+     *
+     * <ol>
+     *   <li>A request for the run that a schedule names needs no grant, and gets its reply at once.
+     *   <li>Any other step needs the caller's own grant or, for a sticky lock, that of its name. The name's grant must
+     *       be as strict as an acquire asks: one with a higher limit of holders is <i>less strict</i>.
+     *   <li>A sticky step extends the name's grant if there is one, and otherwise converts the caller's short grant.
+     *   <li>A begin returns the run's record if there is one. Otherwise the run starts, unless the begin is a
+     *       <i>peek</i>, which only asks for the record. An at-most-once begin also writes the record.
+     *   <li>A finish writes the record and releases the job's key. A retry only releases the key.
+     * </ol>
+     */
     @Override
     synchronized CompletableFuture<Step.Result> step(Step step, long timeout) {
         // A job that was running when the client closed may still report its end.
@@ -310,6 +327,7 @@ final class MemoryTable extends Backend {
      */
     private StickyGrant stick(Held held, String name, Step step) {
         long seconds = step.seconds() == 0 ? held.seconds : step.seconds();
+        // Remember this lease if it has moved the deadline, or if the grant becomes sticky now.
         if (extend(held, seconds * 1_000_000_000L) || held.name == null) held.seconds = seconds;
         held.name = name;
         Key key = stateOf(held.grant.key());

@@ -6,10 +6,14 @@ import java.util.List;
  * Renews one {@link Lease} automatically, whenever a renewal is due. It runs on the backend's timers and has no thread
  * of its own, so users' callbacks cannot delay it. All methods need the backend's lock.
  *
- * <p>For an exclusive lock it also watches the key, to notice a release by force before the next renewal would. The
- * watch is only a hint, because a deposed leader may have answered it. So a missing token triggers a renewal, whose
- * reply decides. Shared locks are not watched, because each change would send the whole list of holders to every
- * holder.
+ * <p>If renewals fail, the lease gives the <i>lost signal</i>, which tells the work to stop. That comes one
+ * <i>margin</i> before the lease ends. The caller sets the margin by giving a work budget, and the default is a third
+ * of the lease.
+ *
+ * <p>For an exclusive lock the renewer also watches the key, to notice a release by force before the next renewal
+ * would. The watch is only a hint, because a deposed leader may have answered it. So a missing token triggers a
+ * renewal, whose reply decides. Shared locks are not watched, because each change would send the whole list of holders
+ * to every holder.
  */
 final class Renewer {
     /** The ns before a renewal is retried, if it failed without being refused. */
@@ -63,9 +67,10 @@ final class Renewer {
      * <p>Handles: a process that was paused past the time of its lost signal, on a healthy cluster. The default margin
      * is meant for renewals that get no reply, and none has been tried yet. Suppose that the process resumes 24 s into
      * a lease of 30 s, whose signal was due at 20 s. The renewal gets half of the 6 s that are left, and the work keeps
-     * the other half to stop.
+     * the other half to stop. A renewal never gets more than one renewal interval, which is 6.7 s for that lease.
      *
-     * <p>Without a pause this delays nothing: the renewal starts at 6.7 s, and its time is up at 13.3 s.
+     * <p>Without a pause this delays nothing: the renewal starts at 6.7 s, so its interval is up at 13.3 s, well before
+     * the signal at 20 s.
      */
     long signalDelay(ClockReading now) {
         // A caller that gave a work budget needs all of it to stop.
@@ -104,6 +109,7 @@ final class Renewer {
     }
 
     private void startWatch() {
+        // The null makes this a ticket's watch, which ends at its first failed poll.
         watch = new KeyWatch(backend, lease.grant.key(), null, this::holdersChanged, this::watchEnded);
         watch.start();
     }

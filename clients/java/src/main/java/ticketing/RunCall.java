@@ -19,9 +19,10 @@ import java.util.concurrent.TimeoutException;
  * {@link #perform} takes these steps:
  *
  * <ol>
- *   <li>Name the run, by its id, period or schedule. A call that is early for its tick or period sleeps until then, or
- *       a daily job would read yesterday's date. It then continues as if it had been made on time.
- *   <li>Acquire the job's key. Other callers wait here as standbys.
+ *   <li><i>Name</i> the run: find its id, which is given, or follows from a period or a schedule. A call that is
+ *       slightly early for its period or <i>tick</i> (a time at which the schedule fires) sleeps until then, or a daily
+ *       job would read yesterday's date. It then continues as if it had been made on time.
+ *   <li>Acquire the job's key. Its holder is the <i>runner</i>, and other callers wait here as <i>standbys</i>.
  *   <li><i>Begin</i>: ask the leader whether the run has a record. If it has, skip the work.
  *   <li>Do the work, under a renewed lock.
  *   <li><i>Finish</i>: write the record, and release the key.
@@ -53,7 +54,10 @@ final class RunCall {
 
     private long rememberSeconds;
 
-    /** True from the start of the work, or from an at-most-once record of that start, until the outcome is recorded. */
+    /**
+     * True from the start of the work, or from an at-most-once record of that start, until the outcome is recorded. If
+     * it is still true when the call ends, {@link #perform} logs a warning.
+     */
     private boolean isUnfinished;
 
     RunCall(Backend backend, CountDownLatch closed, WarnedRuns warnedRuns, String key, OnceOptions options) {
@@ -109,6 +113,7 @@ final class RunCall {
         Frames.checkRun(key, name.id());
         log.named(name.id());
         rememberSeconds = Objects.requireNonNullElse(options.rememberSeconds, name.rememberSeconds());
+        // early() counts from the start of this method, so subtract the time that the naming took.
         long sleep = name.early().minusNanos(backend.time.now() - started).toNanos();
         if (sleep > 0 && closed.await(sleep, TimeUnit.NANOSECONDS)) {
             throw new TicketingException(TicketingException.Reason.CLOSED);
@@ -130,8 +135,9 @@ final class RunCall {
 
     /** Begins the run. Returns the reply if the run already has a record, or null if this call must do the work. */
     private Step.Result begin(Ticket ticket) throws InterruptedException {
-        // A call that is too late will not do the work, so it only peeks at the record. It must not record a start, or
-        // move the job's due time back.
+        // A call is too late if it has waited for as long as a record is kept. It will not do the work, so it only
+        // peeks: it asks for the record without beginning the run. It must not record a start, or move the job's due
+        // time back.
         boolean isInTime = !isTooLate();
         boolean recordsStart = options.policy == OnceOptions.Policy.AT_MOST_ONCE && isInTime;
         Attributes attributes = isInTime ? beginAttributes() : Attributes.PEEK;
@@ -161,7 +167,10 @@ final class RunCall {
         return null;
     }
 
-    /** Returns the times by which the cluster orders runs and notices an overdue job. A run with an id has none. */
+    /**
+     * Returns the times by which the cluster orders runs and notices an overdue job. A run with a given id has none. It
+     * sends the flag {@code DETAILS} instead, because a reply has attributes only if its request had one.
+     */
     private Attributes beginAttributes() {
         if (name.ticks() == null) return Attributes.DETAILS;
         return name.ticks().with("now", Instant.now().getEpochSecond()).with("grace", options.graceSeconds);
@@ -185,12 +194,15 @@ final class RunCall {
         try {
             value = LeaseWatch.run(ticket, interrupts.around(work));
         } catch (Throwable failure) {
-            // The work returned a lazy value, such as a stream. That is recorded as failed even with withRetryFailed or
-            // after a close, because the next caller would repeat the work only to be refused too.
+            // True if the work returned a lazy value, such as a stream, which would run only after the release. That is
+            // recorded as failed even with withRetryFailed or after a close, because the next caller would repeat the
+            // work only to be refused too.
             boolean isRefused = failure instanceof Unfinished.Refusal;
             if (isRefused && wasInterrupted(interrupts)) throw interrupted();
             // Closing the client fails the work's own calls, so its error may only mean that it was cut short.
             boolean isClosing = closed.getCount() == 0 && !isRefused;
+            // True if the work was stopped from outside, by a close, an interrupt, a cancellation or a lost lock. That
+            // is not a failure of the job, so no outcome is recorded.
             boolean isStopped = isClosing || failure instanceof InterruptedException || failure instanceof CancellationException
                     || wasInterrupted(interrupts) || ticket.lease.isLost();
             if (isStopped) throw failure;
@@ -198,7 +210,8 @@ final class RunCall {
             else finish(ticket, failure);
             throw failure;
         }
-        // A loss also interrupts the work, but must be reported as a loss, which finish() does.
+        // No outcome is recorded for work that returns after an interrupt. If the lock is lost, the interrupt may be
+        // the client's own, so continue to finish(), which reports the loss.
         if (!ticket.lease.isLost() && wasInterrupted(interrupts)) throw interrupted();
         return new OnceResult<>(true, value, finish(ticket, null), RunOutcome.OK);
     }
@@ -215,8 +228,8 @@ final class RunCall {
     }
 
     /**
-     * Returns whether the thread was interrupted during the work, even if its flag was cleared. Work that catches an
-     * interrupt and returns has probably stopped early.
+     * Returns whether the thread was interrupted during the work. The watch usually sees that even if the work has
+     * cleared the flag. Work that catches an interrupt and returns has probably stopped early.
      */
     private static boolean wasInterrupted(InterruptWatch interrupts) {
         return Thread.currentThread().isInterrupted() || interrupts.sawInterrupt();
@@ -238,6 +251,7 @@ final class RunCall {
             if (ticket.lease.isLost()) throw ticket.lease.lossException(TicketingException.Reason.LOCK_LOST);
             // The finish releases the lock. End the lease first, or a renewal could take that release for a loss.
             ticket.lease.endLocally();
+            // Retry for as long as the call may wait for the key, but at least for FINISH_TIMEOUT, ten minutes.
             long wait = AcquireOptions.shorter(maxWait(), AcquireOptions.FOREVER).toNanos();
             answer = backend.step(step, Math.max(Backend.FINISH_TIMEOUT, wait));
         }

@@ -49,6 +49,7 @@ final class RunLog {
     /** Checks once a second, and warns once if 30 checks in a row have found no leader. */
     private void scheduleLeaderCheck(int leaderlessSeconds) {
         leaderCheck = backend.time.after(1_000_000_000L, () -> {
+            // This is null while a leader serves the client, and otherwise explains why none does.
             TicketingException outage = backend.outage();
             int seconds = outage == null ? 0 : leaderlessSeconds + 1;
             if (seconds < LEADERLESS_SECONDS_MAX) scheduleLeaderCheck(seconds);

@@ -6,8 +6,10 @@ import java.util.Objects;
 import java.util.concurrent.ThreadLocalRandom;
 
 /**
- * Decides which run a call of {@link Client#once} belongs to. Calls that get the same id belong to the same run.
- * Exactly one of an id, a period and a schedule is set, and the others are null or 0.
+ * Decides which run a call of {@link Client#once} belongs to. A <i>run</i> is one occurrence of a job, such as
+ * tonight's backup, and to <i>name</i> it is to find its id. Calls that get the same id belong to the same run, and its
+ * <i>record</i> on the cluster makes the later ones skip it. Exactly one of an id, a period and a schedule is set, and
+ * the others are null or 0.
  *
  * <p>The client names a run by its id or period itself. A schedule goes to the leader, so that the libraries of all
  * languages agree on its <i>ticks</i>, the times at which it fires.
@@ -46,6 +48,8 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
     Name nameLocally(Instant now) {
         if (id != null) return new Name(id, 0, AcquireOptions.FOREVER, null, Duration.ZERO, null);
         Duration period = Duration.ofSeconds(periodSeconds);
+        // current is the period of the call, which may come early by 5 s or a tenth of the period, whichever is less.
+        // named is the period of the run. They can differ only if the caller used withAt.
         long current = now.plus(AcquireOptions.shorter(EARLY_CALL_MAX, period.dividedBy(10))).getEpochSecond() / periodSeconds;
         long named = at == null ? current : at.getEpochSecond() / periodSeconds;
         // A record lasts for two periods, but for 366 days at most.
@@ -64,6 +68,10 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
         return Math.min(period * periodSeconds, Attributes.TIME_MAX);
     }
 
+    /**
+     * Returns the attributes for the time that a run stands for, that of the following run, and the time when that one
+     * is due. All are in seconds since 1970.
+     */
     private static Attributes ticks(long tick, long next, long due) {
         return Attributes.NONE.with("due", due).with("tick", tick).with("next", next);
     }
@@ -85,7 +93,8 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
                 Step.Result named = Sticky.runStep(backend, step, request.deadline() - backend.time.now());
                 return parseName(named == null ? Attributes.NONE : named.attributes(), now);
             } catch (TicketingException failure) {
-                // Retry only while the server is temporarily busy. The backend already retries through failovers.
+                // Retry if the server refused for a temporary cause, and the call has a wait above zero. The backend
+                // already retries through failovers.
                 if (failure.refusal == null || !failure.refusal.isPassing() || request.isImmediate()) throw failure;
                 long pauseMs = Connector.pauseMs(refusals, ThreadLocalRandom.current().nextDouble());
                 Thread.sleep(Math.max(0, Math.min(pauseMs, (request.deadline() - backend.time.now()) / 1_000_000 + 1)));
@@ -106,9 +115,11 @@ record RunNaming(String id, long periodSeconds, Attributes schedule, Instant at)
         }
         // The reply has "not_before" only if the run's tick is still ahead.
         Duration early = until(Objects.requireNonNullElse(named.number("not_before", due), 0L), now);
-        // The reply's "late" is not passed on, because it would make the server warn about a late call. A service that
-        // calls its job at each start is late on purpose.
+        // With a schedule, the following run is due at its own tick, so next is also the due time. The reply's "late"
+        // (the seconds since the tick) is not passed on, because it would make the server warn about a late call. A
+        // service that calls its job at each start is late on purpose.
         Attributes ticks = ticks(tick, next, next);
+        // By default a call waits until the next run is due. That wait starts after the sleep of an early call.
         return new Name(id, remember, Duration.between(now, Instant.ofEpochSecond(due)).minus(early), due, early, ticks);
     }
 

@@ -10,8 +10,8 @@ import java.util.function.Predicate;
 import java.util.stream.Stream;
 
 /**
- * The queries that one {@link Session} has sent, and that have no reply yet. It matches each reply to its query. All
- * methods need the dispatcher's lock.
+ * The queries that one {@link Session} (a connection) has sent, and that have no reply yet. It matches each reply to
+ * its query. All methods need the dispatcher's lock.
  *
  * <p>A <i>query</i> is a request that is safe to repeat on any connection: a renewal, a release or withdrawal, a poll
  * of a watch, or a step of a sticky lock or a run. A reply echoes the request's <i>owner</i> id. The exception is a
@@ -21,7 +21,10 @@ import java.util.stream.Stream;
  * overdue, the session is closed, so that its queries are repeated on another.
  */
 final class SentQueries {
-    /** Tickets start no watch while this many polls are in flight. That leaves most of the server's 1,024 to users. */
+    /**
+     * A renewed ticket watches its own key, but can do without that. Its poll is refused while this many are in flight,
+     * which leaves most of the server's limit of 1,024 per session to the program's own watches.
+     */
     static final int TICKET_WATCHES_MAX = 256;
 
     /** One sending of a query. After a change of leader, the same query may be in flight on several sessions. */
@@ -72,6 +75,7 @@ final class SentQueries {
         long owner = dispatcher.nextOwner();
         Sent request = new Sent(query, at);
         request.overdue = time.after(query.patience, () -> replyOverdue(request));
+        // Only a release by token alone gets a Released reply, which carries no owner id.
         (query.kind.answerType == Reply.Released.class ? releases : byOwner).put(owner, request);
         if (query.kind.isWatch()) {
             watches++;
@@ -108,6 +112,7 @@ final class SentQueries {
     boolean take(Reply.Answer answer) {
         Sent request = byOwner.get(answer.owner());
         if (request == null || !request.query.key.equals(answer.key())) return false;
+        // A refusal fits any query. Any other reply must have the type that the query expects.
         if (!(answer instanceof Reply.Denied) && !request.query.kind.answerType.isInstance(answer)) return false;
         // A list of holders is complete only when its last holder has arrived.
         if (answer instanceof Reply.Holders holders && holders.count() > 0) listing = holders;
@@ -147,14 +152,16 @@ final class SentQueries {
         List<Call.Query> calls = new ArrayList<>();
         for (Sent request : all()) {
             Call.Query query = request.query;
-            // Skip a query that has already moved or ended. A check, such as a hello, and a pinned query are only
-            // meaningful on this session.
+            // Skip a query that has already moved or ended. Two kinds are only meaningful on this session: a check,
+            // such as the hello that asks for the protocol level, and a pinned query, which gives a grant back to the
+            // single server that made it.
             if (query.session != session || query.answer.isDone() || query.kind == Call.Query.Kind.CHECK) continue;
             if (query.pinned != null) continue;
             query.session = null;
             query.wasTried |= mayBeDone;
-            // A watch that was with a leader gets the full time to find the next one before it reports lost contact. A
-            // follower that refuses at once does not count, or each refusal would postpone that report.
+            // A user's watch reports lost contact if no session has it at contactUntil. One that was with a leader gets
+            // the full 2 s to find the next. The node counts as a leader if it has served, or has kept this request for
+            // over 2 s. A follower that refuses at once does not, or each refusal would postpone that report.
             boolean hadLeader = session.hasServed || time.now() - request.at.awake() > Dispatcher.CONTACT_TIMEOUT;
             if (hadLeader) query.contactUntil = time.now() + Dispatcher.CONTACT_TIMEOUT;
             calls.add(query);
@@ -184,8 +191,8 @@ final class SentQueries {
             // The refusal's attributes explain it better than its numeric cause.
             request.query.answer.completeExceptionally(session.attributes.refusal());
         } else if (request.query.mayChangeState() && request.query.wasTried && denied.cause().isPassing()) {
-            // An earlier try may have been executed, and a busy server has not checked that. So the dispatcher reports
-            // the outcome as indeterminate.
+            // The query changes state, and an earlier try without a reply (wasTried) may have been executed. A server
+            // that is temporarily busy has not checked that. So the dispatcher reports the outcome as indeterminate.
             dispatcher.fail(request.query, denied.cause().exception());
         } else {
             request.query.answer.completeExceptionally(denied.cause().exception());
@@ -195,7 +202,8 @@ final class SentQueries {
     /** Closes the session because a query got no reply in time, unless the node is evidently only slow. */
     private void replyOverdue(Sent request) {
         if (request.query.kind == Call.Query.Kind.RENEWAL) {
-            // A node that replies to other renewals is only slow. A new connection would put this one behind them all.
+            // patience is the time allowed for a reply. A node that has replied to another renewal within that time is
+            // only slow, so keep waiting. A new connection would put this renewal behind all the others.
             long left = renewedAt + request.query.patience - time.now();
             if (left > 0) {
                 request.overdue = time.after(left, () -> replyOverdue(request));
@@ -205,7 +213,8 @@ final class SentQueries {
             dispatcher.suspected();
         }
         if (request.query.kind == Call.Query.Kind.WATCH && request.query.session == session) {
-            // This error makes the user's watch report lost contact, and poll again.
+            // The poll of a user's watch has not moved to another session. This error makes the watch report lost
+            // contact, and poll again.
             dispatcher.fail(request.query, new TicketingException(TicketingException.Reason.NO_LEADER));
         }
         session.end(DisconnectReason.OVERDUE);

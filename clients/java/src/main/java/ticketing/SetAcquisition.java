@@ -12,6 +12,9 @@ import java.util.List;
  * earlier ones while it waits. All callers use the same order, so they cannot deadlock. If an acquire fails or an
  * earlier key is lost, it releases all that it holds.
  *
+ * <p>The caller's <i>work budget</i> is the time that its work needs. Every key must have that much of its lease left
+ * when the set is returned. A renewed key also counts as lost up to one budget before its lease ends.
+ *
  * <p>The constructor needs the backend's lock.
  */
 final class SetAcquisition extends Pending<TicketSet> {
@@ -47,9 +50,9 @@ final class SetAcquisition extends Pending<TicketSet> {
 
     private void acquireNext() {
         String key = keys.get(held.size());
-        // Every key but the last must be renewed while the call waits, even if the caller asked for no renewal. Such a
-        // key gets a budget of zero, so that its lost signal comes at the end of its lease, as without renewal. A
-        // maximum hold counts from each key's own grant.
+        // Every key but the last must be renewed while the call waits. If the caller asked for no renewal, it is added
+        // here, with a budget of zero, so that the key counts as lost only at the end of its lease, as without renewal.
+        // A limit set by withMaxHold counts from each key's own grant.
         boolean usesCallersOptions = options.renew() || held.size() == keys.size() - 1;
         AcquireOptions keyOptions = usesCallersOptions ? options : options.withWorkBudget(Duration.ZERO).withRenew();
         long now = backend.time.now();
@@ -94,7 +97,8 @@ final class SetAcquisition extends Pending<TicketSet> {
     }
 
     private void deliver(TicketSet set) {
-        // The work starts only now, so its first budget counts from here for the earlier keys too.
+        // A lock that reaches its maximum hold still leaves the work one full budget. The work starts only now, so that
+        // budget counts from here for the earlier keys too.
         held.forEach(ticket -> ticket.lease.startFirstBudget(options));
         answer.complete(set);
     }

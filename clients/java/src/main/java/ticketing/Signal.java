@@ -54,6 +54,7 @@ final class Signal {
             return !super.isDone();
         }
 
+        /** Returns false only for a future that was only polled, has no callbacks, and whose result is unread. */
         boolean wasSeen() {
             // Read the dependents before wasRead. A concurrent delivery sets wasRead and then removes the dependents,
             // so the other order could miss both.
@@ -72,6 +73,7 @@ final class Signal {
             check.getAsBoolean();
             // The pool may not have delivered the loss yet.
             if (isRaised) deliver(event.join());
+            // markRead returns its argument. So this is true for a completed future, and then marks the result as read.
             return !isPending() && markRead(true);
         }
 
@@ -154,6 +156,8 @@ final class Signal {
                 renewal.whenComplete(
                         (remaining, failure) -> {
                             Throwable cause = failure instanceof CompletionException ? failure.getCause() : failure;
+                            // A renewal reveals a loss by returning no time left, or by failing with a
+                            // LockLostException.
                             if (cause == null ? remaining.isZero() : cause instanceof LockLostException) {
                                 wasReturned = true;
                             }

@@ -6,12 +6,15 @@ import java.time.Duration;
  * One request about a sticky lock or a run of {@link Client#once}. Every step is safe to repeat, so the backend resends
  * it after a failover. {@link Sticky} and {@link RunCall} show the order in which steps are sent.
  *
+ * <p>A sticky lock starts as a <i>short grant</i>, an ordinary one of 10 s, which a step then converts. A run's
+ * <i>record</i> is what the cluster keeps so that later callers skip that run.
+ *
  * @param name the holder's name for a sticky lock, or the id of a run
  * @param seconds the lease of the sticky lock, or the lifetime of the run's record. 0 renews a sticky lock for its own
  *     lease
  * @param grant the caller's grant on the key, which the server checks, or null if the step needs none
  * @param limit 0, except in the first step of a sticky acquire. There it is the maximum number of holders that the
- *     caller accepts, and a grant that the name already has must be at least that strict
+ *     caller accepts. The step is refused if the name already has a grant that admits more
  */
 record Step(Kind kind, String key, String name, String label, long seconds, Grant grant, int limit, Attributes attributes) {
     /** The value of {@code seconds} for a lease without an end. */

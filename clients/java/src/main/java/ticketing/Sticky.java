@@ -11,8 +11,8 @@ import java.util.concurrent.CompletableFuture;
  * <i>short grant</i> of 10 s, and then <i>converts</i> that into the sticky one.
  *
  * <p>The short grant handles a caller that dies or is interrupted while it waits: at worst it leaves a lease of 10 s
- * behind, and not one of days. Abandoning the short acquire is always safe, because a withdrawal names the call's
- * {@link Claim}, which a converted grant no longer has.
+ * behind, and not one of days. Abandoning the short acquire is always safe, because that only ends a grant with the
+ * call's secret {@link Claim}, and the conversion removes the claim from the grant.
  */
 final class Sticky {
     private static final Duration SHORT_LEASE = Duration.ofSeconds(10);
@@ -53,6 +53,8 @@ final class Sticky {
         Time time = backend.time;
         AcquireOptions shortOptions = options.withLease(SHORT_LEASE).withRetry();
         Call.AcquireRequest request = Call.AcquireRequest.starting(key, shortOptions, time.now()).forName(holder);
+        // The first step gets the call's own wait, and later ones at least 5 s. A null result means that the name does
+        // not hold the key yet.
         for (long timeout = request.deadline() - time.now(); ; timeout = stepTimeout(request, time)) {
             Step.Result held = extendIfHeld(backend, byName, timeout);
             if (held != null) return held.held();
@@ -72,8 +74,9 @@ final class Sticky {
     /** Releases the name's grant if it has this token. Token 0 matches any. */
     static ReleaseOutcome release(Backend backend, String key, String holder, long token) throws InterruptedException {
         Frames.checkName(key, holder);
-        // Cleanup after an interrupt must still release. With a token, the release continues in the background. Without
-        // one it is only safe while the caller waits, so clear the flag until the reply has arrived.
+        // A thread that cleans up after an interrupt still has its flag set, which would end the wait below at once.
+        // With a token, the release would continue in the background. Without one it would be cancelled, because it
+        // might later find a newer grant of the name. So in that case clear the flag until the reply has arrived.
         boolean wasInterrupted = token == 0 && Thread.interrupted();
         CompletableFuture<ReleaseOutcome> answer = backend.releaseName(key, holder, token);
         try {
@@ -109,7 +112,8 @@ final class Sticky {
 
     /**
      * Extends the name's grant, or returns null if the name does not hold the key. It throws if the grant cannot
-     * satisfy this acquire, because of its mode or the identity's maximum hold.
+     * satisfy this acquire: it admits more holders than the acquire accepts, or the lease would outlast the maximum
+     * hold, the server's limit on how long this identity may keep a lock.
      */
     private static Step.Result extendIfHeld(Backend backend, Step byName, long timeout) throws InterruptedException {
         try {

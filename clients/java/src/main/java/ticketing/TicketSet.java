@@ -27,8 +27,8 @@ public final class TicketSet implements AutoCloseable {
         this.tickets = List.copyOf(tickets);
         List<Lease> leases = tickets.stream().map(ticket -> ticket.lease).toList();
         CompletableFuture<Loss> loss = new CompletableFuture<>();
-        // The leases refer to the signal, and timers keep them alive. So the signal must not refer to this set, or
-        // tickets that the program has dropped would never be collected.
+        // The leases refer to this Signal, and timers keep them alive. So its check uses the list of leases, and not
+        // this set, or tickets that the program has dropped would never be collected.
         lost = new Signal(loss, () -> isAnyLost(leases));
         loss.thenRun(() -> leases.forEach(Lease::stopAutoRenewal));
         for (Lease lease : leases) lease.lossListener = loss::complete;

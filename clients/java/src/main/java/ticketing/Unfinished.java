@@ -24,7 +24,10 @@ import java.util.stream.BaseStream;
  * result is consumed.
  */
 final class Unfinished {
-    /** If a list begins with this many ordinary values, the rest is not examined, so a long result costs nothing. */
+    /**
+     * If a list begins with this many values that are neither futures nor lazy, the rest is not examined. So a long
+     * result costs nothing.
+     */
     private static final int FINISHED_ELEMENTS_MAX = 16;
 
     /** The types that do their work only when they are consumed. Reactor's and Rx's {@code Flowable} are publishers. */
@@ -68,6 +71,7 @@ final class Unfinished {
     /** Examines a result, or the elements of a list, set or array. */
     Unfinished(Object result) {
         add(result);
+        // Stop if the result is itself a future or a lazy value. Otherwise it may be a collection of them.
         if (result == null || !isEmpty()) return;
         try {
             int examined = 0;

@@ -112,6 +112,7 @@ public final class Watch<T> implements AutoCloseable {
     /** Completes all waiting calls if there is a new state or an error. A new state is delivered before the error. */
     private void deliver() {
         boolean isNews = newest != null && !newest.equals(delivered);
+        // Continue only if a call is waiting, and there is a new state or an error for it.
         if (waiting.isEmpty() || !isNews && failure == null) return;
         delivered = newest;
         for (Next next : waiting) {
