@@ -2,6 +2,10 @@
 
 ``_call/remote.py`` implements it for real servers, and ``testing.py`` with a table in memory. Tickets, renewals and
 jobs use only this interface, so they work alike with both. Every ``deadline`` is a time on the event loop's clock.
+
+A *sticky* grant belongs to a holder name, and outlives its process. Its acquire first waits for a *short grant*, an
+ordinary one with a short lease, and then converts that. A *run* is one execution of a job, and its *record* makes other
+callers skip it. An error is *definitive* if the call surely had no lasting effect.
 """
 
 from __future__ import annotations

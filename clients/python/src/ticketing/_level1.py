@@ -1,8 +1,9 @@
 """Lets the client take plain locks from an older server. Any server below protocol level 4 is treated as level 1.
 
-The rest of the client is written for claims. Each session has an :class:`Adapter`, which encodes an attempt in the old
-form, and translates the old grant and busy replies into their new forms. Such a server stores no claim, so a grant is
-released by its token alone, and nothing can be renewed, shared or watched.
+The rest of the client is written for *claims*: secrets that let a server replace or withdraw the grant of a call. Each
+session has an :class:`Adapter`, which encodes an attempt (an acquire request) in the old form, and translates the old
+grant and busy replies into their new forms. Such a server stores no claim, so a grant is released by its token alone,
+and nothing can be renewed, shared or watched.
 
 An old grant does not report how long its request waited, which the client needs in order to count the lease. So while
 an acquire waits, the adapter sends a *probe* each second: a release of token 0, which changes nothing. Servers reply in
@@ -43,8 +44,8 @@ class Connection(Protocol):
 
 
 class _Unclaimed(Claim):
-    """Stands in for the claim ``call`` during one attempt at level 1. The attempt cannot be withdrawn, so it counts as
-    a stray one of the real claim, and an unused grant is released by its token."""
+    """Stands in for the claim ``call`` during one attempt at level 1. Until it is refused, the real claim counts it as
+    *stray*: an attempt that may hold the key, and cannot be withdrawn. An unused grant is released by its token."""
 
     is_stored = False
 
@@ -82,7 +83,8 @@ class Adapter:
         self, claim: Claim, request: Request, wait_s: int, owner: int, now: clock.Reading
     ) -> tuple[Claim, bytes]:
         """Returns the stand-in claim and the frame for an attempt, and starts the probes. The label is dropped."""
-        # Explicit renewal, shared locks, permits and sticky locks all need a newer server.
+        # Explicit renewal, shared locks and permits (a `limit` above 1), and sticky locks (a `holder`) all need a newer
+        # server. A block that renews only by default has a `plain_budget`, and can do without renewal.
         if (request.renew and request.plain_budget is None) or request.limit > 1 or request.holder:
             raise unsupported()
         self._sent_at[owner] = now
@@ -92,18 +94,20 @@ class Adapter:
     def translate(self, reply: wire.Reply) -> wire.Reply:
         """Returns the reply in its form of level 4."""
         op, numbers, key = reply.op, reply.numbers, reply.body
-        # Only the replies to an acquire concern the adapter: a grant, "busy" and a timeout.
+        # Only the replies to an acquire concern the adapter: a grant (A), "busy" (B) and a timeout (T). The last field
+        # of each is the request's owner id.
         if op not in "ABT":
             return reply
         sent_at, served_after = self._sent_at.pop(numbers[-1], None), self._connection.served_after
         if op == "A":
-            # The request waited at least until the newest answered probe was sent. Of the two clocks in a reading, the
-            # one with the shorter wait is the safe one.
+            # The request waited at least until the newest answered probe was sent. Each reading has the time on two
+            # system clocks, which can disagree. Take the shorter wait, so that the lease counts from the earlier time.
             waited = (
                 0
                 if sent_at is None or served_after is None
                 else max(0, min(a - s for a, s in zip(served_after, sent_at)))
             )
+            # The new grant has one more field, the wait in milliseconds. The new refusal below adds a cause.
             return wire.Reply("g", (*numbers, int(waited * 1000)), key)
         return wire.Reply("b", (*numbers, wire.Cause.UNKNOWN), key) if op == "B" else reply
 

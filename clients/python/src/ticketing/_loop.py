@@ -7,7 +7,8 @@ the callback itself. Elsewhere, under gevent and before Python 3.10, ``submit`` 
 Handles:
 
 - A lost wake-up. Each callback is queued before its own write, and each write wakes an edge-triggered epoll.
-- A call that overtakes what an earlier one has scheduled. A callback runs at once only if the loop has nothing ready.
+- A submitted callback that overtakes work which an earlier one has scheduled in the loop. So it runs at once only if
+  the loop has nothing ready, and otherwise queues behind that work.
 - A write that races with closing, and could reach a file that reuses the descriptor. The eventfd is closed only when no
   thread refers to it any more.
 """
@@ -85,8 +86,10 @@ class _Selector(selectors.BaseSelector):
         """Waits for events, runs the submitted callbacks, and returns the descriptors that are ready."""
         ready = []
         for fd, flags in self._epoll.poll(timeout, len(self._keys) + 1):
+            # The eventfd has no key. Its event only ends the wait.
             if key := self._keys.get(fd):
-                # An error or a hang-up counts as both readable and writable.
+                # A descriptor is readable unless its only event is EPOLLOUT, and writable unless that is EPOLLIN. So an
+                # error or a hang-up counts as both.
                 readable = selectors.EVENT_READ if flags != select.EPOLLOUT else 0
                 writable = selectors.EVENT_WRITE if flags != select.EPOLLIN else 0
                 ready.append((key, (readable | writable) & key.events))

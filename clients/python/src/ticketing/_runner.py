@@ -45,7 +45,8 @@ INHERITED: list[object] = []
 #: Seconds for which a program that exits waits for its interrupted calls. They usually end in the loop's next turn.
 UNDO_TIMEOUT = 5.0
 
-#: Seconds for which a caller waits for a release or a close. The longest, a release by name, is tried for 10 s.
+#: Seconds for which a caller waits for a release or a close. The longest is that of a sticky lock, whose two requests
+#: are tried for 5 s each.
 CLEANUP_TIMEOUT = 15.0
 
 #: The ids of all runners' threads. None of them may wait for a call, or two could wait for each other. A thread-local
@@ -72,7 +73,8 @@ class Runner:
         self._mutex = RLock()
         #: The loop, and a function that waits for the end of its thread; None until the thread is started.
         self._running: tuple[Loop, Callable[[], object]] | None = None
-        #: The calls in progress. Only the thread uses this.
+        #: The calls in progress. Each runs as a *flow*, a cheaper kind of task that asyncio does not list. Only the
+        #: thread uses this.
         self._flows: set[asyncio.Future[Any]] = set()
         #: The calls that were cancelled, and have not ended yet.
         self._undoing: set[asyncio.Future[Any]] = set()
@@ -109,8 +111,8 @@ class Runner:
     def _start(self) -> Loop:
         """Creates the loop, and starts its thread. The caller holds the mutex."""
         loop = Loop()
-        # Set this before the thread starts. eventlet runs other green threads meanwhile, and the mutex lets them in
-        # because they share one real thread. They must not start a second loop.
+        # Set this before the thread starts, for now with nothing to wait for. eventlet runs other green threads
+        # meanwhile, and the mutex lets them in because they share one real thread. They must not start a second loop.
         self._running = loop, lambda: None
         try:
             self._running = loop, _threads.start("ticketing", lambda: self._serve(loop))
@@ -164,7 +166,7 @@ class Runner:
             with contextlib.suppress(Closed):
                 may_end = self.clean_up(close)
         except Indeterminate:
-            # The thread is stuck, so waiting for its end would hang.
+            # The thread is stuck. `finally` still tells it to stop, but waiting for its end would hang.
             return
         finally:
             if may_end:
@@ -173,7 +175,7 @@ class Runner:
             join()
 
     def end(self) -> None:
-        """Refuses new calls, and tells the thread to stop."""
+        """Refuses new calls, and tells the thread to stop. Unlike :meth:`stop`, it closes nothing and does not wait."""
         with self._mutex:
             if self._running is not None and not self._refusal:
                 self._refusal = _CLOSED
@@ -224,6 +226,7 @@ class Call(Generic[Result]):
         """Starts the call, blocks until it has ended, and returns its result."""
         if _is_runner():
             raise RuntimeError(f"{_CANNOT_WAIT}: only a release or a close is possible here")
+        # `submit` returns the function that waits.
         self.submit()()
         return self.result()
 

@@ -35,7 +35,7 @@ def original(module: str, name: str) -> Any:
     """Returns a function or class of the standard library as it was before gevent patched it."""
     if is_patched():
         return sys.modules["gevent.monkey"].get_original(module, name)
-    # Finalizers need `_thread` at shutdown, when `sys.modules` is empty.
+    # `_thread` comes from the import above, because finalizers need it at shutdown, when `sys.modules` is empty.
     return getattr(_thread if module == "_thread" else sys.modules[module], name)
 
 
@@ -63,6 +63,7 @@ def latch() -> tuple[Callable[..., bool], Callable[[], object]]:
     # can block on a real lock. A new hub would keep two descriptors open after its thread ends.
     hub = sys.modules["gevent._hub_local"].get_hub_if_exists() if is_patched() else None
     if hub is None:
+        # The lock starts out taken, so the next `acquire` blocks until the `release`.
         lock = original("_thread", "allocate_lock")()
         lock.acquire()
         return lock.acquire, lock.release

@@ -34,7 +34,7 @@ __all__ = ["BlockingMemoryClient", "MemoryClient"]
 
 _RECORD_HOLDER = b"once"
 
-#: Seconds by which a call may precede its tick: a quarter of the gap, as at a server.
+#: Seconds by which a call may precede its tick: a quarter of the minute between two ticks, as at a server.
 _EARLY_MAX = 15
 
 #: The schedules that a server accepts in place of five fields.
@@ -116,7 +116,8 @@ class _Table:
     _latest_token = 0
 
     def __init__(self) -> None:
-        # Tickets need no watch here, because `_notice_release` tells them directly.
+        # With a server, a ticket watches its key for a release by force. Here none may, because `_notice_release` tells
+        # them directly.
         self.spare_watches = 0
         #: The errors that ``fail_next`` has queued.
         self.failures: deque[Error] = deque()
@@ -137,7 +138,8 @@ class _Table:
     async def acquire(self, key: bytes, request: Request) -> Grant:
         while self.failures:
             failure = self.failures.popleft()
-            # A call that retries would make another attempt. An immediate try does not retry a busy server, though.
+            # A call with `retry` consumes the failure and continues. But an immediate try does not retry a busy server,
+            # which is the definitive one of the two failures.
             if not request.retry or (request.is_immediate and failure.is_definitive):
                 raise failure
         loop = asyncio.get_running_loop()
@@ -147,9 +149,10 @@ class _Table:
             while True:
                 self._check_open()
                 holders = self._holders(key)
+                # The acquire of a sticky lock finds that its name already holds the key.
                 if request.holder and any(holder.name == request.holder for holder in holders):
                     raise HeldByName
-                # The strictest limit of this request and of all holders applies.
+                # A limit is a maximum number of holders. The strictest of this request and of all holders applies.
                 limit = min(each.limit for each in (request, *(holder.request for holder in holders)))
                 if len(holders) < limit and queue[0] is place:
                     return self._grant(key, request)
@@ -166,6 +169,7 @@ class _Table:
         self._token += 1
         _Table._latest_token = max(self._token, _Table._latest_token)
         token, now = self._token, clock.now()
+        # A call gives back a grant by withdrawing its claim, which does that only if an attempt counts as open.
         claim = Claim(key, lambda _: self._free(key, token) if self._find(key, b"", token) else None)
         claim.open_attempts = 1
         grant, lease = (Grant(claim, token, request.lease_s, now) for _ in range(2))
@@ -211,7 +215,8 @@ class _Table:
         return self._stick(command)
 
     def _stick(self, command: Command) -> StickyGrant:
-        """Extends the name's grant (``named``), or else makes the short grant with the command's token sticky."""
+        """Extends the name's grant (``named``), or else makes ``short`` sticky. That is the ordinary grant with the
+        command's token, for which a sticky acquire has waited."""
         key = command.key
         named = self._find(key, command.name)
         short = self._find(key, b"", command.token) if command.token else None
@@ -228,7 +233,8 @@ class _Table:
         if old is None:
             raise LockLost("the lock is no longer held")
         lease, seconds, left = old.lease, command.seconds or old.lease.lease_s, old.lease.remaining()
-        # The new lease never ends before the old one would have.
+        # A conversion always starts a new lease, and an extension only if it adds time. The last argument lengthens the
+        # new lease, so that it never ends before the old one would have.
         if old is short or seconds > left:
             lease = Grant(lease.claim, lease.token, seconds, clock.now(), max(0, left - seconds))
         request = old.request if command.label is None else old.request._replace(label=command.label)
@@ -251,13 +257,18 @@ class _Table:
             expected = f"five fields (minute, hour, day, month, weekday), or one of {', '.join(_MACROS)}"
             raise InvalidArgument(f"schedule: expected {expected}")
         now = command.attributes["now"]
+        # `current` is the clock's tick. `tick` is the run's, which differs only if the caller has passed `at`.
         current, tick = ((int(each) + _EARLY_MAX) // 60 * 60 for each in (now, command.attributes.get("at", now)))
         run = time.strftime("%Y-%m-%dT%H:%MZ", time.gmtime(tick))
         times = {"remember": REMEMBER_PERIOD_MIN, "due": current + 60, "tick": tick, "next": tick + 60}
         return {"id": run, **{name: str(seconds) for name, seconds in times.items()}}
 
     async def step(self, command: Command, deadline: float) -> tuple[str | None, Attributes]:
-        """Begins or finishes a run. As at a server, its record is a sticky grant on ``key@id``."""
+        """Begins or finishes a run. As at a server, its record is a sticky grant on ``key@id``.
+
+        The caller must hold the job's key. A begin that finds a record returns its label. Otherwise a plain begin only
+        counts the attempt, and a begin with ``at_most_once`` writes the record. A finish writes the record, unless it
+        has the attribute ``retry``, and releases the job's key."""
         if command.step != Step.FINISH:
             self._check_open()
         key = command.key + b"@" + command.name
@@ -271,6 +282,7 @@ class _Table:
             label = record.request.label.decode()
             # The client ends each label with the outcome, so the table need not store that.
             return label, {"outcome": label.rpartition(" ")[2]}
+        # The caller has only asked whether there is a record, and begins no run.
         if "peek" in command.attributes:
             return None, {}
         attempt = 1

@@ -1,7 +1,7 @@
 """The state that a client shares with its tickets. It ties them to one event loop at a time, and to one process.
 
-A :class:`Binding` creates the backend at the first call, and again in a new event loop or a forked child. It also
-closes the client.
+A :class:`Binding` creates the *backend*, which has the connections and sends the requests, at the first call, and again
+in a new event loop or a forked child. It also closes the client.
 
 A client that is dropped without ``close`` would keep its thread and connections for ever, so the binding has a
 finalizer. Only the client and its tickets refer to their binding, and a renewal keeps its ticket alive. So once the
@@ -45,7 +45,7 @@ class JobCall(Protocol):
     has_begun: bool
 
     def limit_finish(self) -> None:
-        """Puts a time limit on a finish in flight, because the client is closing."""
+        """Puts a time limit on the request that records the run, if it is in flight, because the client is closing."""
 
 
 class Binding:
@@ -55,13 +55,15 @@ class Binding:
         self._create_backend = create_backend
         #: The event loop in use, and its backend; None before the first call.
         self._bound: tuple[asyncio.AbstractEventLoop, Backend] | None = None
-        #: None if the event loop is the client's own, which the application cannot block.
+        #: Renews leases from another thread while the application's loop is blocked. None if the event loop is the
+        #: client's own, which the application cannot block.
         self.standby: Standby | None = Standby(create_backend)
         #: The thread of a blocking client; None for an asyncio client.
         self._runner: Runner | None = None
+        #: The grants that this client holds, to diagnose a call that waits for one of them.
         self.holdings = Holdings()
         self._timers: Timers | None = None
-        #: The record keys of the last runs that got a warning from the server.
+        #: The last runs, as ``key@id``, for which a warning from the server was logged.
         self.warned_runs: deque[str] = deque(maxlen=WARNED_RUNS_MAX)
         #: The calls of ``once`` in progress. Their callers' threads add and remove them.
         self.jobs: set[JobCall] = set()
@@ -74,6 +76,7 @@ class Binding:
     def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         # A finalizer runs in any thread, which may hold any lock. So this only hands the closing to the event loop.
         # `is_finalizing` is a default argument because the module's globals may be gone at shutdown.
+        # `is_pending` is True in a forked child that still has its parent's state, which is not for the child to close.
         if is_finalizing() or self.is_closing or _forks.is_pending():
             return
         bound, runner = self._bound, self._runner
@@ -84,6 +87,7 @@ class Binding:
         if self.standby is not None:
             self.standby.close()
         if runner is not None:
+            # A blocking client whose thread is not running has nothing to close.
             if not runner.post(close_later):
                 return
         elif bound is not None:
@@ -121,6 +125,7 @@ class Binding:
         backend = contextvars.Context().run(self._create_backend)
         self._bound = loop, backend
         if self._runner is not None:
+            # At the program's exit, the runner waits with this for the last releases.
             self._runner.drain = backend.drain
         return backend
 
@@ -142,6 +147,7 @@ class Binding:
         _forks.check()
         # Set this first, so that a job that ends meanwhile in another thread is either gone below, or sees the flag.
         self.is_closing = True
+        # While a job runs, end all other calls and deliver their releases, but keep the connections.
         if running := [job for job in tuple(self.jobs) if job.has_begun]:
             self.backend().end_calls()
             for job in running:
@@ -172,6 +178,7 @@ def _unbind_in_child() -> None:
     """Resets each binding in a forked child, so that its next call makes new connections. The parent's jobs do not
     continue here, so a client that was closing is closed."""
     for binding in _BINDINGS:
+        # Keep the parent's objects alive here, because their finalizers would disturb the parent's connections.
         INHERITED.append((binding._bound, binding.standby))
         binding._bound, binding.jobs, binding.is_closed = None, set(), binding.is_closing
         binding.holdings = Holdings()

@@ -294,6 +294,7 @@ class Client:
         """
         options = Options(label=label or "", shared=shared, permits=permits, retry=True)
         request = _request.check(asyncio.get_running_loop().time(), wait, _sticky.SHORT_LEASE, 0, options)
+        # `request` waits for an ordinary grant with a short lease, and `command` ("s") makes that grant sticky.
         command = _sticky.by_name("s", key, holder, lease)._replace(label=None if label is None else request.label)
         with self._binding.holdings.waiting(command.key, request):
             return await _sticky.acquire(self._binding.backend(), command, request)
@@ -393,6 +394,7 @@ class Client:
 
     async def _watch(self, key: str) -> AsyncGenerator[list[Holder] | bool, None]:
         """Yields each new list of holders. It also yields False when contact is lost, and True when it is back."""
+        # `patience` is how long a poll may find no leader, or its reply be overdue, before it raises `NoLeader`.
         name, known, has_contact, patience = _request.check_key(key), 0, True, CONTACT_TIMEOUT
         while True:
             try:
@@ -417,6 +419,7 @@ class Client:
                 _log.info("the watch of %r has contact again", key)
                 has_contact = True
                 yield True
+            # A state is the version and the list of holders. A poll that only timed out returns the known version.
             if state[0] != known:
                 known = state[0]
                 yield state[1]
@@ -471,11 +474,14 @@ class _Block(contextlib._AsyncGeneratorContextManager[_acquiring.AnyHold]):
 
         if self._is_entered:
             raise RuntimeError(ENTERED_TWICE)
+        # The base class has kept the arguments that `_block` passed for its generator.
         (start,) = self.args
         return cast(AsyncFunction, run_locked)
 
 
 def _block(start: Callable[[], Awaitable[_acquiring.AnyHold]]) -> _Block[_acquiring.AnyHold]:
+    """Returns a block that calls ``start`` to acquire when it is entered. The base class takes a generator function,
+    its arguments and its keyword arguments."""
     return _Block(_holding, (start,), {})
 
 
@@ -501,6 +507,7 @@ async def _run_job(job: Job, run: OnceCall, work: Callable[[], Awaitable[Any]]) 
     except Recorded as record:
         return None if job.on_skip is None else job.on_skip(record.label)
     async with BlockGuard(ticket):
+        # `cancellation` notices if the job's caller cancels it, even if the work swallows the `CancelledError`.
         outer, cancellation = _CURRENT_TICKET.set(ticket), Cancellation()
         try:
             value = await cancellation.watch(work())

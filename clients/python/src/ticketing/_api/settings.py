@@ -75,7 +75,8 @@ class Settings:
         # connects.
         is_verified = tls.check_hostname if isinstance(tls, ssl.SSLContext) else bool(tls)
         self.follows_leader = is_verified if follow_leader is None else follow_leader
-        #: True once a node has accepted the credentials. From then on a refusal may be part of a rotation.
+        #: True once a node has accepted the credentials. A later refusal may then mean that an operator is replacing
+        #: them, so some requests wait for it to pass.
         self.was_accepted = False
 
     def reread(self) -> None:
@@ -176,7 +177,8 @@ def _default_context(path: str) -> ssl.SSLContext:
     content = Path(path).read_bytes() if os.path.isfile(path) else b""
     text = inputs.decode(content) or ""
     pem = text.encode("ascii", errors="ignore").decode()
-    # Empty text would make the context trust the system's authorities.
+    # Pass text if decoding has changed more than the line ends, as with UTF-16 or a byte order mark. Never pass empty
+    # text, which would make the context trust the system's authorities.
     if pem and text.encode() != content.replace(b"\r\n", b"\n"):
         with contextlib.suppress(ssl.SSLError):
             return ssl.create_default_context(cadata=pem)

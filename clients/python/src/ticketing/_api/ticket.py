@@ -4,6 +4,10 @@ A :class:`Hold` is the grants behind one ticket, from their delivery to their re
 creates it as a :class:`Ticket`, a :class:`TicketSet` or a :class:`Leadership`. Each grant counts its own lease. The
 hold starts their renewals, and releases them together.
 
+A renewed lock counts as lost one *margin* before its lease ends, so that the work has time to stop. That is the *lost
+signal*. After a stall of the process, a grant may *hold back* its signal while a renewal is tried. But when the work
+*checks*, through ``loss`` or ``remaining`` here, it does not wait for that renewal: ``is_check`` marks those calls.
+
 Whichever comes first, the loss or the release, decides what the caller is told. A lease that expires after the release
 has begun is no loss, because the work had already ended.
 
@@ -163,8 +167,8 @@ class Hold:
             # If the lock was already lost, the outcome is known even without a reply.
             if not self._loss_before_release():
                 raise
-        # `has_ended` means that an earlier release was answered. This one then surely ended nothing, however late it
-        # is.
+        # OVER leaves open whether the lock was held until this release. If an earlier release was answered
+        # (`has_ended`), it surely was not. The outcome is then NOT_CURRENT, as after a loss.
         if self._loss_before_release() or (has_ended and outcome is ReleaseOutcome.OVER):
             return ReleaseOutcome.NOT_CURRENT
         return outcome
@@ -181,8 +185,8 @@ class Hold:
             raise Closed(f"the ticket belongs to the parent process, which alone may {verb} it")
 
     def _loss_before_release(self, is_check: bool = False) -> Loss | None:
-        """Returns the reason if a grant was lost before any release began, and otherwise None. For ``is_check``, see
-        :meth:`Grant.remaining`."""
+        """Returns the reason if a grant was lost before any release began, and otherwise None. With ``is_check``, a
+        signal that is held back for a renewal counts as a loss."""
         if self._release is None and self._lost is None:
             for grant in self._grants:
                 if grant.remaining(is_check) == 0:
@@ -233,14 +237,19 @@ class Hold:
         return self._will_renew() and not self._loss_before_release()
 
     def _start_renewing(self, request: Request) -> None:
-        """Sets the margin and the maximum hold of each grant, and turns on its renewal and the standby's."""
+        """Sets the margin and the maximum hold of each grant, and turns on its renewal. In the asyncio client, the
+        *standby* thread also renews it whenever the application's loop is blocked."""
         self._is_renewing = True
         margin = request.margin
         for grant in self._grants:
+            # With `will_renew`, the grant may hold back its signal. That is off if the caller chose the work budget,
+            # because the work may need all of it.
             grant.will_renew = None if request.has_chosen_budget else self._will_renew
             grant.start_work(request.work_budget, margin, request.max_hold)
             if self._binding.standby is not None:
                 self._binding.standby.add(grant, self._wants_renewal)
+        # Set up the renewals now if the first is due within a second, or if the caller asked for renewal itself. Only a
+        # block that renews by default has a `plain_budget`.
         is_due_soon = (request.lease_s - margin) * RENEW_AFTER <= WATCH_AFTER
         if request.plain_budget is None or is_due_soon:
             self._schedule_renewals(watch_after=WATCH_AFTER)
@@ -274,8 +283,8 @@ class Hold:
             self._renewals.pop().stop()
 
     def _release_now(self) -> Awaitable[ReleaseOutcome]:
-        """Returns an awaitable for the first release. Await it at once, because a new release may not start before
-        that. Cancelling the wait does not stop the release."""
+        """Like :meth:`_release_once`, for a caller that waits for the outcome. Await the result at once, because a new
+        release may not start before that. Cancelling the wait does not stop the release."""
         # `shield` starts the release after `_release_once` has marked the ticket as released. So no other thread sees
         # the lock as held once the request has left.
         return _eager.shield(self._release_once(lambda: self._release_all(is_awaited=True)))
@@ -304,8 +313,9 @@ class Hold:
             _log.warning("lost %r: the server no longer had the grant when it was released", self)
 
     def _release_all(self, *, is_awaited: bool = False) -> asyncio.Future[ReleaseOutcome]:
-        """Starts a release of every grant, and returns their combined outcome. For ``is_awaited``, see
-        :meth:`Backend.release`."""
+        """Sends a release for every grant, and returns their combined outcome. Unlike :meth:`_release_once`, it does so
+        at each call, and leaves the hold's state alone. With ``is_awaited``, the release of a single grant may start
+        only when its future is passed to ``_eager.shield``, which saves turns of the loop."""
         backend, first = self._binding.backend(), self._grants[0]
         if len(self._grants) == 1:
             return backend.release(first.key, first.token, first, is_awaited=is_awaited)
@@ -317,6 +327,7 @@ class Hold:
         return combined
 
     def _release_in_background(self) -> None:
+        """Starts the first release, if there is none yet, and does not wait for it."""
         with contextlib.suppress(Error):
             self._release_once()
 
@@ -428,8 +439,8 @@ class Leadership(Ticket):
 
     @staticmethod
     def _lease_needed(request: Request) -> float:
-        # The margin is at most half the lease, but the work budget can be all of it. A candidate retries without a
-        # limit, so it must not need more than a fresh lease has left.
+        # A candidate needs only the margin, which is at most half the lease. The work budget can be the whole lease,
+        # and no grant arrives with that much left. `elect` would then give back each grant and retry for ever.
         return max(request.margin, 0)
 
     def _start_renewing(self, request: Request) -> None:
@@ -482,8 +493,12 @@ class BlockGuard:
         self._alarm = Alarm(ticket._binding.call_later, ticket._grants, ticket._until_lost_or_released, self._cancel)
 
     async def __aexit__(self, _kind: object, error: BaseException | None, _traceback: object) -> bool:
-        """Releases the lock. If it was lost, this raises :class:`LockLost`, unless the block has an error of its own.
-        Returns True, which swallows the exception, if there was none or it was the cancellation for a resignation."""
+        """Releases the lock, and decides how the ``async with`` statement ends:
+
+        - The block returned: :class:`LockLost` if the lock was lost, and otherwise nothing.
+        - This guard alone cancelled it (``is_interrupted``): :class:`LockLost` after a loss. After a resignation, the
+          result True swallows the cancellation.
+        - It raised anything else, including another's cancellation: that exception passes."""
         ticket = self._ticket
         ticket._is_in_block = False
         self._alarm.cancel()
@@ -519,15 +534,19 @@ class BlockGuard:
         try:
             return await self._ticket._release_after_work()
         except asyncio.CancelledError as error:
-            # A cancellation that is older than the block has already been postponed once, and a loop of blocks must not
-            # do that for ever. Before Python 3.11 the count is always 0, so every cancellation is raised at once.
+            # Postpone only a cancellation that was requested since the block began. An older one has already been
+            # postponed once, and a loop of blocks must not do that for ever. Before Python 3.11 the count is always 0,
+            # so every cancellation is raised at once.
             if (count := _cancellations(self._task)) <= self._earlier_cancellations:
                 raise
+            # `min(...)` is the count without this cancellation, which may have been requested before the release began.
+            # `error.args` has its message, if any.
             asyncio.get_running_loop().call_soon(_cancel_again, self._task, min(before, count - 1), *error.args[:1])
             return not self._ticket._loss_before_release()
 
     def stop_for(self, caller: object) -> None:
-        """Cancels the block for a resignation, unless the block itself is resigning."""
+        """Cancels the block for a resignation by the task ``caller``. It does nothing if the block itself is resigning,
+        or before Python 3.11 if the block is already being cancelled."""
         if caller is not self._task and not _would_merge_cancellations(self._task):
             self._cancel()
 

@@ -52,17 +52,20 @@ async def _acquire_keys(kind: type[AnyHold], binding: Binding, keys: list[bytes]
     with source.acquiring():
         try:
             for key in keys:
-                # Every key but the last must be renewed while the call waits for the next. Asking for renewal makes the
-                # acquire fail at once on a server that is too old for that.
+                # Every key but the last must be renewed while the call waits for the next. Without a `plain_budget`, a
+                # request for renewal cannot fall back to an unrenewed lease, so it fails at once on a server that is
+                # too old to renew.
                 each = request if key == keys[-1] else request._replace(renew=True, plain_budget=None)
+                # This only adds a warning and a hint if the client itself already holds the key.
                 with binding.holdings.waiting(key, request):
                     call = _acquire_next(binding, grants, key, each) if grants else source.acquire(key, each)
                     grant = await call
                 grant.limit = request.limit
                 grants.append(grant)
             if request.plain_budget is not None and not grants[-1].claim.is_stored:
-                # The grant is from a server of level 1, which cannot renew. The caller did not ask for renewal
-                # explicitly, so its block runs under this one lease.
+                # A `plain_budget` marks a block that renews only by default, and a claim that is not stored marks a
+                # server that is too old to renew. So the block runs under this one lease, with that work budget, and
+                # loses the lock only when the lease or the maximum hold ends.
                 request = request._replace(renew=False, work_budget=request.plain_budget)
                 grants[-1].start_work(budget=0, margin=0, max_hold=request.max_hold)
             hold = kind(binding, grants)
@@ -88,8 +91,9 @@ async def _refresh(hold: Hold, request: Request) -> None:
     """Prepares several grants for the work: removes the maximum hold of the wait, and renews leases that are short."""
     for grant in hold._grants:
         grant.lift_max_hold()
-    # A renewal is shortened so that it ends with the maximum hold, so the lease may be short now. With less than two
-    # thirds of it left, the next renewal is already due.
+    # During the wait, renewals were shortened to end with the maximum hold, so a lease may be short now. Renew if less
+    # than two thirds of it are left, when the next renewal would be due anyway. Also renew, with or without a maximum
+    # hold, if less than the work budget is left.
     is_overdue = request.max_hold < math.inf and hold.remaining() < request.lease_s * 2 / 3
     if is_overdue or hold.remaining() < request.work_budget:
         # If this fails, the caller's check of the remaining lease decides.
@@ -99,8 +103,8 @@ async def _refresh(hold: Hold, request: Request) -> None:
 
 def _give_back(grant: Grant) -> None:
     """Ends, in the background, a grant that no caller has received."""
-    # The withdrawal ends a grant that has a claim. A server of level 1 stores no claim, so there `grant_unused`
-    # releases the grant by its token.
+    # Only one of these two calls has an effect. The first withdraws the *claim*, the secret under which the key was
+    # acquired, and that ends the grant. An old server stores no claim, so there the second releases it by its token.
     grant.claim.withdraw_if_open()
     grant.claim.grant_unused(grant.token)
 
@@ -126,7 +130,8 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
     try:
         await asyncio.wait([acquiring, lost], return_when=asyncio.FIRST_COMPLETED)
         loss = earlier.loss
-        # Without a `max_hold` from the caller, the limit was the identity's. That counts as an ordinary loss.
+        # Only the caller's own `max_hold` makes the call start over. Without one, the limit was the one that the server
+        # sets for the client's identity, and that counts as an ordinary loss.
         if loss is Loss.MAX_HOLD and request.max_hold < math.inf:
             raise _HeldTooLong(key)
         if loss is not None:

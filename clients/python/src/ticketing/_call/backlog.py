@@ -2,7 +2,8 @@
 
 Suppose that a holder finishes during an outage. Its release fails, and the key would stay locked for the rest of its
 lease. So ``remote.py`` adds the release to this *backlog*, which repeats it until a leader replies. The request names
-the call's claim, so however late it arrives, it cannot end another call's grant.
+the call's *claim*, a secret that no other call has. So however late it arrives, it cannot end another call's grant. A
+*withdrawal* is the same request without a token, for a call that failed and may have been granted the lock.
 
 Sticky locks and runs never enter the backlog: a late release could overtake the finish of a run, which would then have
 no record. Neither closing nor the program's exit waits for the backlog. A forked child starts with an empty one.

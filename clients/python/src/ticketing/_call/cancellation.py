@@ -10,9 +10,9 @@ The two cases differ in the context (of ``contextvars``) from which the cancella
    task is given a *stand-in* for each future, which reports that call.
 3. A cancellation from a context without the mark is the caller's.
 
-Two simpler ways do not work. ``Task.cancelling`` is missing before Python 3.11, and before 3.13 a task group whose
-child fails leaves it raised. Running the work in a task of its own would separate it from the caller's context
-variables and task-scoped database sessions.
+Two simpler ways do not work. ``Task.cancelling``, the count of pending cancellations, is missing before Python 3.11,
+and before 3.13 a task group whose child fails leaves it above 0. Running the work in a task of its own would separate
+it from the caller's context variables and task-scoped database sessions.
 """
 
 from __future__ import annotations
@@ -51,7 +51,8 @@ class Cancellation:
         try:
             value = await self._drive(self._await_and_yield(work).__await__())
         except LazyResult:
-            # The work has returned a lazy value. If the caller has cancelled too, the cancellation wins.
+            # The work has returned something that has not run, such as a generator, which fails the job. If the caller
+            # has cancelled too, the cancellation below wins.
             if not self.is_requested:
                 raise
         finally:
@@ -82,7 +83,8 @@ class Cancellation:
 
     @types.coroutine
     def _drive(self, steps: Generator[Any, None, Any]) -> Generator[Any, None, Any]:
-        """Does what ``yield from`` does, but gives the task a stand-in for each future."""
+        """Does what ``yield from`` does, but gives the task a stand-in for each future. ``resume`` continues the work,
+        either normally or with the exception that the task has thrown in."""
         resume: Callable[[], Any] = steps.__next__
         while True:
             try:
@@ -101,8 +103,9 @@ class Cancellation:
 
     def _notice(self, message: object) -> None:
         """Handles a ``cancel`` on a stand-in, and records it if it came from the caller."""
-        # The second condition is for a cancellation that came while the task was running, as one from a signal handler
-        # can. The task then calls `cancel` itself at its next wait, in the work's context.
+        # The cancellation is the caller's in two cases. Either it comes from a context without this job's mark. Or the
+        # task itself makes this call: it was cancelled while it ran, as by a signal handler, and passes that on at its
+        # next wait, where the context does have the mark.
         if self not in _INSIDE.get() or asyncio.current_task(self._loop) is self._task:
             self.is_requested, self._message = True, message
 

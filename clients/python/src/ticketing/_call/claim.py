@@ -16,10 +16,11 @@ from .._connection import wire
 class Claim:
     """Identifies one acquire across its attempts. The callback ``withdraw`` starts a withdrawal in the background."""
 
-    #: True if the server stores the claim, and so can replace, renew and release by it. A server of level 1 does not.
+    #: True if the server stores the claim, and so can replace, renew and release by it. An old server, of protocol
+    #: level 1, does not. An attempt there uses a subclass, in _level1.py, for which this is False.
     is_stored = True
 
-    #: True if a release or withdrawal that gets no reply continues in the backlog.
+    #: True if a release or withdrawal that gets no reply in 5 s is retried in the background, by backlog.py.
     has_backlog = False
 
     def __init__(self, key: bytes, withdraw: Callable[[Claim], None]) -> None:
@@ -31,7 +32,8 @@ class Claim:
         self.attempt = 0
         #: The number of attempts that may hold the key: they were sent, and no reply has refused them.
         self.open_attempts = 0
-        #: The number of such attempts at servers of level 1, where they cannot be withdrawn.
+        #: The number of unrefused attempts at servers of level 1. They are not in ``open_attempts``, because they were
+        #: sent without the claim, and so cannot be withdrawn.
         self.stray_attempts = 0
         #: True once the call has ended without a ticket.
         self.is_unwanted = False
@@ -53,6 +55,7 @@ class Claim:
 
     def grant_unused(self, token: int) -> None:
         """Handles a grant that no caller received. If the call has ended, the claim is withdrawn. Otherwise the call's
-        next attempt replaces the grant, or the call withdraws it when it fails."""
+        next attempt replaces the grant, or the call withdraws it when it fails. Only the subclass for level 1 needs
+        ``token``."""
         if self.is_unwanted:
             self.withdraw_if_open()

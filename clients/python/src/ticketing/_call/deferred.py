@@ -45,7 +45,8 @@ class LazyResult(TypeError):
 
 def completed(value: Value, *, is_job: bool = False) -> Value:
     """Blocks until all futures in ``value`` are done, and returns ``value``. It raises :class:`LazyResult` for a lazy
-    value. With ``is_job`` it also raises the first error of a future."""
+    value, or for an unfinished future of asyncio. ``is_job`` is True for ``once``, and then it also raises the first
+    error of a future."""
     futures, refusal = _unfinished(value, is_job)
     excused = _cancelled_by_function(value, futures) if is_job else set()
     for future in futures:
@@ -89,7 +90,9 @@ def _raise_if_failed(futures: list[Any], excused: set[Any], refusal: str | None)
 
 
 def _cancelled_by_function(value: object, futures: list[Any]) -> set[Any]:
-    """Returns the members of a collection that the function has cancelled, such as the losers of a race."""
+    """Returns the futures that the function itself has cancelled, such as the losers of a race. They do not fail a job.
+    Call this before waiting, when any cancellation counts as the function's. A result that is a single future is never
+    excused."""
     return set(filter(_is_cancelling, futures)) if type(value) in _COLLECTIONS else set()
 
 
@@ -100,9 +103,10 @@ def _is_cancelling(future: Any) -> bool:
         return True
     if hasattr(future, "cancelling"):
         return bool(future.cancelling())
-    # Before Python 3.11, a request shows only until the task receives it: as a flag, or in the future that it awaits.
+    # Before Python 3.11 a task does not count its cancellations. A request then shows only until the task receives it:
+    # in the task's flag `_must_cancel`, or as a cancellation of `_fut_waiter`, the future that the task awaits.
     waiter = getattr(future, "_fut_waiter", None)
-    # A task that runs a job awaits a `_StandIn` of cancellation.py, which wraps the real future.
+    # If the task runs a job, cancellation.py has wrapped that future, and keeps the real one in `_future`.
     waiter = getattr(waiter, "_future", waiter)
     return getattr(future, "_must_cancel", False) or (waiter is not None and _is_cancelling(waiter))
 
@@ -115,8 +119,8 @@ def _unfinished(value: Any, is_job: bool) -> tuple[list[Any], str | None]:
     # If the program has not imported `multiprocessing.pool`, the result cannot come from one of its pools.
     pool = sys.modules.get("multiprocessing.pool")
     lazy = _LAZY if pool is None else (*_LAZY, pool.IMapIterator, pool.ApplyResult)
-    # Check each distinct type once, because a result may have millions of items. `isinstance` would also evaluate a
-    # lazy proxy.
+    # Check each distinct type once, because a result may have millions of items. Avoid `isinstance`: it reads an item's
+    # `__class__`, which makes a proxy object load its value.
     if not any(issubclass(kind, lazy + _FUTURES) for kind in set(map(type, items))):
         return [], None
     # Work on a copy, because a future that ends in another thread may remove itself from the collection.
@@ -144,9 +148,11 @@ def _refusal(value: Any, is_job: bool) -> str | None:
         return f"the generator {value.gi_code.co_name} would run after the lock is released: return a list"
     if inspect.isasyncgen(value):
         text = f"the generator {value.ag_code.co_name} would run after the lock is released: return a list"
+        # An asynchronous generator without a frame has run to its end.
         return None if value.ag_frame is None else text
     if hasattr(value, "successful") and value.ready() and value.successful():
         # The result of a pool's `apply_async` or `map_async`, for which the function has waited.
         return None
+    # What is left is a pool's result or iterator, or an iterator such as `map`.
     advice = "return its get()" if hasattr(value, "get") else "return a list"
     return f"the work of a {type(value).__name__} object would run after the lock is released: {advice}"

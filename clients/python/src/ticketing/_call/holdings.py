@@ -77,8 +77,9 @@ def _behind(grants: list[weakref.ref[Grant]], request: Request) -> Iterator[None
 
     def warn() -> None:
         grant = oldest()
-        # Only exclusive and shared locks get a warning. One task often takes permits for its workers, and then waits
-        # until one of them is done.
+        # A `limit` is the maximum number of holders: 1 if exclusive, HOLDERS_MAX if shared, and otherwise a number of
+        # permits. The stricter one decides. A wait for a permit gets no warning, because one task often takes permits
+        # for its workers, and then waits until one of them is done.
         if grant and not grant.has_warned and min(grant.limit, request.limit) in (1, wire.HOLDERS_MAX):
             grant.has_warned = True
             text = "waited %g s for %r, which this client holds itself. %s, it cannot succeed, because %s"
@@ -97,7 +98,7 @@ def _behind(grants: list[weakref.ref[Grant]], request: Request) -> Iterator[None
 
 
 def _rule(grant: Grant, request: Request) -> str:
-    """Returns why a nested call would have to wait."""
+    """Returns why a nested call would have to wait, for a shared lock, an exclusive one, or permits."""
     limit = min(grant.limit, request.limit)
     if limit == wire.HOLDERS_MAX:
         return "a further read lock queues behind any writer that waits for the first"

@@ -5,7 +5,8 @@ carries out. The plan's main part is the run's id, on which all callers must agr
 
 - With ``id``, the caller supplies it.
 - With ``per``, it is the number of the period since 1970.
-- With ``schedule``, the server *names* the run, because the library has no cron parser. That takes one more request.
+- With ``schedule``, it is the call's *tick*: a time at which the cron schedule fires. The library has no cron parser,
+  so it asks the server to *name* the run. That takes one more request.
 """
 
 from __future__ import annotations
@@ -139,8 +140,9 @@ class Plan(NamedTuple):
     #: The attributes by which the cluster orders the job's runs: this run's tick, the next tick, and the due time that
     #: follows from them. None for a run with an ``id``.
     ticks: wire.Attributes | None = None
-    #: With a schedule, the request that names the run. ``wait`` limits that request too. The id is a placeholder until
-    #: :meth:`Job.named` has the reply, which also supplies ``due``, ``ticks``, and the default wait and ``remember``.
+    #: With a schedule, the request that names the run; None once :meth:`Job.named` has its reply. Until then the id is
+    #: a placeholder, and ``wait`` limits this request. The reply also supplies ``due``, ``ticks``, and the defaults of
+    #: the wait and of ``remember``.
     naming: wire.Command | None = None
     #: The Unix time at which a call with a schedule began.
     called_at: float = 0
@@ -155,6 +157,7 @@ class Job:
         _request.check_names(options, OnceOptions.__optional_keys__)
         _request.check_switches(options)
         per, schedule, self.grace = options.get("per"), options.get("schedule"), options.get("grace")
+        # Exactly one of the three must be given.
         if [per, schedule, options.get("id")].count(None) != 2:
             raise ValueError("once needs a schedule, or else either per or id")
         self._schedule = _check_schedule(schedule, options.get("tz"))
@@ -187,9 +190,11 @@ class Job:
             raise ValueError(f"work_budget must be 0 to the lease, not {budget}")
         held = _request.Options(label=options.get("label", ""), renew=True, retry=True)
         held["max_hold"] = options.get("max_hold")
+        # The default wait is one period, or None (no limit) with an `id`. With a schedule it covers only the naming,
+        # and `named` then replaces it.
         wait = options.get("wait", NAMING_WAIT if schedule else per)
-        #: The acquire of the job's key. It was checked as if at time 0, so its ``deadline`` is the length of the wait,
-        #: or of an immediate try.
+        #: The acquire of the job's key. It is checked as if the call began at time 0, so its ``deadline`` is a
+        #: duration: the wait, or with a wait of 0 the time limit of the one try. Each call sets its own deadline.
         self.request = _request.check(0, wait, lease, budget, held)._replace(is_run=True)
         self._key, self._options = key, options
         self.on_skip = options.get("on_skip")
@@ -219,6 +224,7 @@ class Job:
 
         key, per, wait = _request.check_key(resolve(self._key)), self._options.get("per"), self.request.deadline
         who = self.request.label or cut_label(f"{socket.gethostname()}:{os.getpid()}".encode(errors="replace"), b"")
+        # "u" is the op for the steps of a run. Its id is filled in below.
         command = wire.Command("u", key, b"", math.ceil(self._remember), who)
         if not per and not self._schedule:
             return Plan(_with_id(command, resolve(self._options["id"])), wait)
@@ -226,12 +232,15 @@ class Job:
         if per:
             # A timer that fires slightly early belongs to the period that is about to begin.
             current = int((now + min(EARLY_MAX, per / 10)) // per)
-            # The next run may begin at any time in its period, so it is due at the end of that period.
+            # The next run may begin at any time in period `current + 1`, so it is due when the period after that
+            # starts.
             due = (current + 2) * int(per)
+            # The period whose run this call does. Only `at` can make it another than the current one.
             own = current if at is None else int(at // per)
             early = max(0, current * per - now) if at is None else 0
             return Plan(_with_id(command, str(own)), wait, due, _period_ticks(own, int(per)), early=early)
-        # The server names the run of a schedule. Until then, "-" stands in for its id.
+        # The server names the run of a schedule. Until then, "-" stands in for its id. That request names no grant, and
+        # writes no record, so its claim and its lifetime of 1 s only have to be valid.
         attributes = {**self._schedule, "now": str(int(now))}
         if at is not None:
             attributes["at"] = str(int(at))
@@ -239,10 +248,16 @@ class Job:
         return Plan(_with_id(command, "-"), wait, naming=naming, called_at=now)
 
     def named(self, plan: Plan, reply: wire.Attributes) -> Plan:
-        """Completes a plan with the reply to its request ``naming``."""
+        """Completes a plan with the reply to its request ``naming``, which has these attributes:
+
+        - ``id`` and ``remember``: the run's id, and the default lifetime of its record.
+        - ``tick`` and ``next``: the run's tick, and the following one.
+        - ``due``: the tick after the one that the clock belongs to. It differs from ``next`` only with the option
+          ``at``.
+        - ``not_before``: the run's tick, if the call came shortly before it."""
         run, remember, due = reply.get("id"), wire.number(reply, "remember"), wire.number(reply, "due")
-        # The reply's `late` is not passed on. It would make the leader warn about a late call, and a service makes one
-        # at each start.
+        # The reply's `late`, the seconds since the tick, is not passed on. The leader would warn if it skips such a
+        # late call. But a service that calls its job whenever it starts is late each time, and nothing is wrong.
         ticks = {name: reply[name] for name in ("tick", "next") if name in reply}
         has_ticks = "tick" in ticks and "next" in ticks
         if not (run and remember and due and has_ticks) or remember > wire.STICKY_SECONDS_MAX or due > wire.TIME_MAX:
@@ -251,6 +266,7 @@ class Job:
         # A call that came just before its tick sleeps until it. By default it then waits until the next tick.
         start = max(plan.called_at, wire.number(reply, "not_before") or 0)
         wait = plan.wait if "wait" in self._options else due - int(start)
+        # The cluster is told that the next run is due at the tick after this run's, even if `at` names an old one.
         return Plan(command, wait, due, {"due": ticks["next"], **ticks}, early=start - plan.called_at)
 
 

@@ -7,14 +7,17 @@ Both clients use :class:`OnceCall` around the caller's function:
 3. ``finish`` writes the record and releases the key in one step, so no caller finds the key free and a finished run
    unrecorded.
 
-Finished work runs again unless it is recorded. So the finish is retried through an outage, even past the lease, and a
-run outlasts ``close``. A late finish is safe, because a leader refuses it if its grant has ended. A shutdown must still
-end, so closing and cancelling each put a time limit on the finish.
+The begin and the finish are the run's two *steps*, each one request. Finished work runs again unless it is recorded. So
+the finish is retried through an outage, even past the lease, and a run outlasts ``close``. A late finish is safe,
+because a leader refuses it if its grant has ended. A shutdown must still end, so closing and cancelling each put a time
+limit on the finish.
 
 Work that fails while its client is closing has probably failed because of that, so it is left to the next caller.
 
-A call that is early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then
-continues as if it had been made on time.
+A job has one run for each *tick* of its cron schedule, for each period, or for each id. With a schedule, the call first
+has the server *name* the run: the server parses the schedule, and returns the id of the call's tick. A call that is
+early for its tick or period sleeps until it, or a daily job would read yesterday's date. It then continues as if it had
+been made on time.
 """
 
 from __future__ import annotations
@@ -49,7 +52,8 @@ FINISH_TIMEOUT = 600.0
 #: Seconds for which the finish is still sent after the call is cancelled.
 FINISH_GRACE = 5.0
 
-#: Seconds between a waiting call's checks for a leader, and for each check. So an outage is logged within 30 s.
+#: Seconds between a waiting call's checks for a leader, and the time limit of each check. So an outage is logged within
+#: 30 s.
 LEADER_CHECK_PAUSE = 5.0
 LEADER_CHECK_TIMEOUT = 25.0
 
@@ -76,9 +80,10 @@ class OnceCall:
         self._binding, self._job, self._plan = binding, job, plan
         #: True once :meth:`begin` has let the work start.
         self.has_begun = False
-        #: The start of the call, on the clock for leases.
+        #: The start of the call, on the clock for leases, which errs towards more time having passed.
         self._called_at = clock.now()
-        #: The same moment on the clock that runs at the rate of the wall clock, for the sleep until a tick.
+        #: The same moment on ``time.monotonic``. That runs at the rate of the wall clock, so it times the sleep until a
+        #: tick.
         self._called_monotonic = time.monotonic()
         #: True from the begin until the outcome is recorded.
         self._is_unrecorded = False
@@ -115,23 +120,27 @@ class OnceCall:
                     _log.warning("the run %r ended without a record, and may be repeated", self._record_key)
 
     async def begin(self) -> Ticket:
-        """Returns the ticket under which the work is to run, or raises :class:`Recorded`."""
+        """Acquires the job's key, sends the begin, and returns the ticket under which the work is to run. If the run
+        has a record, it raises the result of :meth:`_skipped`. Any error releases the key."""
         ticket = await self._acquire()
         try:
             # After a wait that is longer than a record lasts, a missing record proves nothing. Such a call will not do
             # the work, so it only *peeks*: it asks for the record, and begins no run.
             is_peek = self._is_too_late()
+            # With `at_most_once`, the begin itself writes the record, as "started".
             writes = self._job.at_most_once and not is_peek
             step, outcome = (wire.Step.BEGIN_AT_MOST_ONCE, "started") if writes else (wire.Step.BEGIN, None)
-            # A peek sends no due time, because that is outdated too, and would replace that of a later run.
+            # A peek leaves out the time at which the next run is due. After so long a wait that time is outdated, and
+            # would replace the one that a later run has set.
             command = self._command(ticket, step, outcome, {"peek": ""} if is_peek else self._time_attributes())
             label, reply = await _step(ticket, command, ticket._lease_left())
             if "warning" in reply and self._record_key not in self._binding.warned_runs:
                 self._binding.warned_runs.append(self._record_key)
                 _log.warning("the run %r is probably not what was meant: %s", self._record_key, reply["warning"])
+            # A label in the reply is that of an existing record.
             if label is not None:
                 raise self._skipped(label, reply)
-            # Check again, because the step itself may have taken long.
+            # A peek that found no record ends here. So does a begin whose reply took so long that it is now too late.
             if self._is_too_late():
                 self._is_unrecorded = writes
                 raise LockTimeout(
@@ -143,6 +152,7 @@ class OnceCall:
                 raise LockLost(ticket._explain("the lock was lost before the work began"))
             if self._binding.is_closing:
                 raise Closed("the client is closed")
+            # From here on, the lock is renewed even while the client closes.
             self.has_begun = ticket._outlasts_closing = True
             due = None if self._plan.due is None else datetime.fromtimestamp(self._plan.due, timezone.utc)
             ticket.run = Run(command.name.decode(), wire.number(reply, "attempt"), reply.get("last_success"), due)
@@ -168,8 +178,9 @@ class OnceCall:
 
     async def finish(self, ticket: Ticket, error: Exception | None = None) -> None:
         """Records work that ended by itself, with ``error`` or without. The record takes the place of the release."""
-        # A lazy result is recorded as a failure even with `retry_failed`, or while the client is closing. The next
-        # caller would only be refused too, after repeating whatever the work has done.
+        # `LazyResult` means that the function returned work that has not run, such as a generator. It does not count as
+        # raised here, so it is recorded as a failure even with `retry_failed`, or while the client is closing. The next
+        # caller would only be refused too, after repeating whatever the function has done.
         has_raised = error is not None and not isinstance(error, LazyResult)
         # Nothing is recorded after a loss, by a forked child, or for work that failed while the client was closing.
         if ticket._loss_before_release() or os.getpid() != ticket._process or (has_raised and self._binding.is_closing):
@@ -181,8 +192,9 @@ class OnceCall:
             return
         loop = asyncio.get_running_loop()
         timeout = FINISH_TIMEOUT if self._binding.is_closing else max(FINISH_TIMEOUT, self._plan.wait)
-        # These are flows and not tasks for two reasons: the request is written before a cancellation can arrive, and a
-        # shutdown that cancels all tasks spares them.
+        # `step` sends the finish, and `recording` waits for it as the ticket's release. They are *flows*, which are
+        # like tasks, but run at once when started and are unknown to asyncio. So the request is written before a
+        # cancellation can arrive, and a shutdown that cancels all tasks spares them.
         step = self._finishing = _eager.Flow(_step(ticket, command, timeout), loop)
         recording = _eager.Flow(self._record(ticket, step), loop)
         ticket._release_once(lambda: recording)
@@ -230,14 +242,16 @@ class OnceCall:
                 reply = await backend.name_run(self._plan.naming, self._request(started))
                 self._plan = self._job.named(self._plan, reply)
             await self._sleep_if_early()
-            # The wait begins when the sleep ends. The sleep counts from just before `started`, so `started + early` can
-            # still be in the future, and the wait would then be rounded up to a second too long.
+            # The wait begins when the sleep ends, at `started + early`. The sleep is timed from slightly before
+            # `started`, so that moment can still be ahead, and the wait then begins now. Otherwise a wait of 60 s would
+            # have 60.001 s left, which the request rounds up to 61.
             request = self._request(min(started + self._plan.early, now()))
             for _ in range(LATE_GRANTS_MAX):
                 try:
                     return await acquiring.acquire(Ticket, self._binding, keys, request)
                 except InsufficientLease:
-                    # The process may have been paused as the grant arrived.
+                    # The grant had too little of its lease left, perhaps because the process was paused, and was given
+                    # back. Queue again if the call has time left.
                     if request.is_immediate or now() >= request.deadline:
                         raise
             return await acquiring.acquire(Ticket, self._binding, keys, request)
@@ -268,7 +282,8 @@ class OnceCall:
         separate request can tell another caller's long run from an outage."""
         now = asyncio.get_running_loop().time
         try:
-            # A call that ends sooner reports the outage in its error.
+            # Check only while the wait will outlast one more check. A call that ends sooner reports an outage in its
+            # error.
             while started + self._plan.early + self._plan.wait - now() > LEADER_CHECK_PAUSE + LEADER_CHECK_TIMEOUT:
                 await asyncio.sleep(LEADER_CHECK_PAUSE)
                 await backend.wait_ready(LEADER_CHECK_TIMEOUT)
@@ -279,6 +294,7 @@ class OnceCall:
     def _time_attributes(self) -> wire.Attributes:
         """Returns the attributes of a begin, by which the cluster orders the runs and knows when the next one is
         due."""
+        # A run with an `id` has no times. It still sends one attribute, because only then does the reply have any.
         if self._plan.ticks is None:
             return wire.DETAILS
         grace = {} if self._job.grace is None else {"grace": str(math.ceil(self._job.grace))}
@@ -291,7 +307,8 @@ class OnceCall:
         return shared._replace(step=step, label=label, token=ticket.token, claim=claim, attributes=added)
 
     def _is_too_late(self) -> bool:
-        """Returns whether a record that was written since the wait began may have expired."""
+        """Returns whether a record that was written since the wait began may have expired. The wait began ``early``
+        seconds after the call, and a record lasts for ``command.seconds``."""
         return clock.passed(self._called_at) >= self._plan.early + self._plan.command.seconds
 
     def _how_to_repeat(self) -> str:

@@ -4,13 +4,17 @@ It sits between the client and ``Connections``, whose ``route`` returns the lead
 request, which differ in when they may be repeated:
 
 - An *attempt* is one acquire request. If its outcome is unknown, another follows only if the caller asked for
-  ``retry``. All attempts of a call share a claim, so the leader replaces a grant that nobody received. If the call ends
-  without a ticket, the claim is withdrawn.
+  ``retry``. All attempts of a call share a *claim*, a random secret, so the leader replaces a grant that nobody
+  received. If the call ends without a ticket, the claim is *withdrawn*, which ends whatever it holds or waits for.
 - A *cleanup* is a release or a withdrawal. It runs in the background, and closing waits for it.
 - A *query* is a renewal, a poll, or a command for a sticky lock or a run. A cleanup that names a claim is sent as a
   query too.
 
 Cleanups and queries are safe to repeat, so they go to whichever node leads until one replies.
+
+An old server, of protocol *level 1*, stores no claims and serves no queries. ``claim.is_stored`` is False for its
+grants. An error is *definitive* if the request surely had no lasting effect. A request that is routed with
+``outlasts_rotation`` keeps waiting after a refused auth token or certificate, which an operator may be replacing.
 """
 
 from __future__ import annotations
@@ -80,9 +84,10 @@ class _Call:
 
     def explain(self, error: Error) -> Error:
         """Returns the error of the whole call, whose last attempt ended with ``error``."""
-        # A timeout from the leader proves that the claim does not hold the key. A refusal as forbidden, or because the
-        # name holds the key, is also reported as it is. None of these rules out a stray attempt, which was sent without
-        # the claim to a server of level 1.
+        # An *open* attempt was sent under the claim and never refused, so it may hold the key. That doubt is dropped
+        # after a timeout from the leader, which proves that the claim does not hold the key. A refusal as forbidden, or
+        # because a sticky lock's name holds the key, is also reported as it is. A *stray* attempt is an unrefused one
+        # at a server of level 1. It has no claim, so no later reply rules it out.
         is_open = self.claim.open_attempts > 0 and not isinstance(error, (LockTimeout, Forbidden, HeldByName))
         # The last attempt surely failed, but an earlier one may hold the key. So the call as a whole is in doubt.
         if error.is_definitive and (is_open or self.claim.stray_attempts > 0):
@@ -118,6 +123,7 @@ class Remote:
         self._closing: asyncio.Task[None] | None = None
 
     def is_in_demand(self) -> bool:
+        """Returns whether a call or a cleanup is in progress, or a ticket holds a grant that is not lost."""
         is_calling = self._acquires or self._queries or self._cleanups or self._backlog.is_waiting()
         return bool(is_calling) or any(not grant.loss() and grant.in_use for grant in self._grants)
 
@@ -139,6 +145,8 @@ class Remote:
     async def acquire(self, key: bytes, request: Request) -> Grant:
         """Acquires one key under a new claim. If the call fails or is cancelled, it withdraws any open attempt."""
         call = _Call(Claim(key, self._withdraw_in_background))
+        # With `retry`, a release or withdrawal that fails is repeated in the backlog, unless the grant is for a sticky
+        # lock (it has a `holder` name) or a run.
         call.claim.has_backlog = request.retry and not (request.holder or request.is_run)
         with self.acquiring():
             try:
@@ -155,8 +163,8 @@ class Remote:
         pause = BUSY_PAUSE_FIRST
         while True:
             session = await self._connections.route(request.deadline, outlasts_rotation=request.retry)
-            # One request can wait for 255 s at most. If the call has longer, the end of that wait is not the end of the
-            # call.
+            # One request can wait for 255 s at most. `outlasts_frame` is True if the call has longer. When such a
+            # request ends with a timeout or without a leader, the loop sends the next one.
             outlasts_frame = request.deadline - self._loop.time() > wire.WAIT_SECONDS_MAX
             try:
                 answer = await session.acquire(call.claim, request)
@@ -189,8 +197,9 @@ class Remote:
     async def _pause_or_raise(self, error: Busy, request: Request, pause: float) -> float:
         """Waits before a retry at a busy server, and returns the next pause. It raises ``error`` if no retry
         follows."""
-        # Waiting fixes neither a missing right nor the limit of sticky locks. A refusal without a cause may be of that
-        # kind too.
+        # Only a call with `retry` and a wait tries again, and only for a cause that may pass. A missing right and the
+        # limit of sticky locks do not. A server of level 1 gives no cause (None), so its refusal may be for a missing
+        # right.
         if not request.retry or request.is_immediate or error.cause in (None, "forbidden", "sticky_limit"):
             raise error
         await self._connections.pause(min(random.uniform(pause / 2, pause), self._left(request.deadline)))
@@ -216,6 +225,7 @@ class Remote:
     def release(
         self, key: bytes, token: int, grant: Grant | None = None, *, is_awaited: bool = False
     ) -> asyncio.Future[ReleaseOutcome]:
+        # If the caller awaits the release at once, a flow (a cheaper kind of task, which that caller starts) runs it.
         steps = self._release(key, token, grant, self._loop.time() + RELEASE_TIMEOUT)
         task = _eager.Flow(steps, self._loop) if is_awaited else self._loop.create_task(steps)
         claim = None if grant is None else grant.claim
@@ -230,7 +240,8 @@ class Remote:
         # True if an earlier try may have ended the grant.
         was_sent = False
         while True:
-            # A grant without a claim is released by its token, which is unsafe once the grant is lost.
+            # A grant without a claim is released by its token. That is unsafe once the grant is lost, because a single
+            # server that has restarted may have given the same token to another holder.
             if grant is not None and not grant.claim.is_stored and _level1.must_not_release(grant):
                 return ReleaseOutcome.OVER
             try:
@@ -247,7 +258,9 @@ class Remote:
             if answer is ReleaseAnswer.RELEASED:
                 return ReleaseOutcome.RELEASED
             if answer is ReleaseAnswer.NOT_CURRENT:
-                # The lease may have expired while an outage delayed this release, long after the work had ended.
+                # The grant had already ended. That proves no loss, and is reported as OVER, if an earlier try may have
+                # ended it, or if its lease has expired by now: an outage may have delayed this release until long after
+                # the work had ended.
                 is_late = grant is not None and grant.has_expired()
                 return ReleaseOutcome.OVER if was_sent or is_late else ReleaseOutcome.NOT_CURRENT
             was_sent |= answer is ReleaseAnswer.UNANSWERED
@@ -262,7 +275,7 @@ class Remote:
             reply = await self._result_by(session.queries.withdraw(grant.claim, token), deadline, None)
             if reply is None:
                 return session.unanswered_release()
-            # The reply to a withdrawal reports whether it ended a grant.
+            # The second field of the reply to a withdrawal (d) is 1 if it ended a grant.
             return ReleaseAnswer.RELEASED if reply.op == "d" and reply.numbers[1] else ReleaseAnswer.NOT_CURRENT
         return await self._result_by(session.release(key, token), deadline, ReleaseAnswer.UNANSWERED)
 
@@ -279,7 +292,8 @@ class Remote:
         self._track(task, claim, 0, lambda: f"withdrawing from {claim.key.decode()!r}")
 
     async def _withdraw(self, claim: Claim) -> None:
-        """Ends whatever the claim holds or waits for. It is tried for 5 s."""
+        """Ends whatever the claim holds or waits for. It is tried for 5 s. A refusal (b) raises the error for its
+        cause, which is the reply's second field."""
         deadline = self._loop.time() + RELEASE_TIMEOUT
         try:
             reply = await self._send_withdrawal(claim, 0, deadline)
@@ -291,6 +305,7 @@ class Remote:
             raise refusal(reply.numbers[1])
 
     async def _send_withdrawal(self, claim: Claim, token: int, deadline: float) -> wire.Reply:
+        """Repeats a withdrawal until it has a reply. Token 0 stands for any grant or waiting attempt of the claim."""
         return await self._query(lambda at: at.queries.withdraw(claim, token), deadline, is_cleanup=True)
 
     def _track(self, task: asyncio.Future[Any], claim: Claim | None, token: int, what: Callable[[], str]) -> None:
@@ -319,7 +334,8 @@ class Remote:
             raise _level1.unsupported()
 
         def note_failure() -> None:
-            """Makes the message of a later loss name the reason why no leader replies."""
+            """Gives the grant a function that describes why no leader replies. If the lock is lost before a renewal
+            succeeds, the message of the loss includes that text."""
             grant.obstacle = self._connections.obstacle
 
         # The lock may be lost before this renewal fails, so a timer notes the failure early. If this process was only
@@ -334,12 +350,14 @@ class Remote:
             timer.cancel()
 
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
-        # Only a watch polls without a deadline. The reply is due after `wait_s`, but at once for version 0.
+        # Only a watch polls without a deadline. The server holds its reply for up to `wait_s` while the holders have
+        # this version. No holders have version 0, so that reply is due at once.
         is_watch, due = deadline == math.inf, wait_s if version else 0
 
         def send(session: Session) -> Answer:
-            # Only a reply proves contact with a new leader, and the long poll of a quiet key would bring none for a
-            # long time. So the first poll there asks for version 0.
+            # A caller with a finite `patience` wants to know whether it has contact with a leader. Only a reply proves
+            # that, and a key that does not change brings none for `wait_s`. So on a session that has served nothing
+            # yet, ask for version 0.
             needs_answer = patience < math.inf and not session.has_served
             return session.queries.poll(key, 0 if needs_answer else version, wait_s)
 
@@ -349,6 +367,7 @@ class Remote:
             raise self._connections.no_leader() from None
         if reply.op == "b":
             raise refusal(reply.numbers[1])
+        # The second field, which in a refusal (b) is the cause, is here the version of the holders.
         return reply.numbers[1], [Holder(token, label) for token, label in reply.holders]
 
     async def _query(
@@ -408,6 +427,8 @@ class Remote:
 
     async def look_up(self, key: bytes, name: bytes, deadline: float) -> int | None:
         reply = await self._read_only_command(wire.look_up(key, name), deadline)
+        # The second field is the token of the name's grant, or in a refusal (b) the cause. ENDED means that the name
+        # holds nothing.
         if reply.op != "b":
             return reply.numbers[1]
         if reply.numbers[1] == wire.Cause.ENDED:
@@ -424,12 +445,14 @@ class Remote:
             if not self._is_closing:
                 self._connections.reset_if_unanswered(command)
             raise
-        # The reply reports whether this release ended a grant. If it did not, an earlier try may have.
+        # The reply's second field is 1 if this release ended a grant. If it did not, an earlier try may have.
         if reply.numbers[1]:
             return ReleaseOutcome.RELEASED
         return ReleaseOutcome.OVER if was_sent else ReleaseOutcome.NOT_CURRENT
 
     async def name_run(self, command: wire.Command, request: Request) -> wire.Attributes:
+        """Asks the server which run of a schedule the call belongs to. It retries a refusal (b) by a busy server as an
+        acquire would."""
         pause = BUSY_PAUSE_FIRST
         while (reply := await self._read_only_command(command, request.deadline)).op == "b":
             error = named_refusal(reply) or refusal(reply.numbers[1])
@@ -440,7 +463,8 @@ class Remote:
 
     async def step(self, command: wire.Command, deadline: float) -> tuple[str | None, wire.Attributes]:
         reply, *_ = await self._command(command, deadline)
-        # If the run has a record, the reply's body is the key, a space and the record's label.
+        # The second field is 1 if the run has a record. The reply's body is then the key, a space and the record's
+        # label.
         label = reply.body.partition(b" ")[2].decode(errors="replace") if reply.numbers[1] else None
         return label, reply.attributes
 
@@ -466,6 +490,7 @@ class Remote:
 
         def send(at: Session) -> Answer:
             nonlocal session, sent_at, was_sent
+            # Before each try, note in `was_sent` whether the earlier ones may have taken effect.
             was_sent, session, sent_at = may_be_done(), at, clock.now()
             return at.queries.command(command)
 
@@ -484,7 +509,8 @@ class Remote:
             if cause == wire.Cause.ENDED:
                 raise LockLost("the lock is no longer held")
             raise _forbidden(command) if cause == wire.Cause.FORBIDDEN else refusal(cause)
-        # Except for a release, the last field of the reply is 0 if the server keeps its state only in memory.
+        # The reply for a sticky grant or a step ends with the field `durable`, which is 0 if the server keeps its state
+        # only in memory. The reply to a release (d) has no such field.
         if reply.op != "d" and not reply.numbers[-1] and self._is_durable:
             self._is_durable = False
             _log.warning("a single server forgets sticky locks and runs when it restarts: use a one-node cluster")
@@ -493,8 +519,9 @@ class Remote:
     # Closing.
 
     async def drain(self) -> None:
-        """Waits up to 5 s for the cleanups, or up to 1.5 s if only attempts are left."""
-        # A `KeyboardInterrupt` may have kept a caller from starting its release.
+        """Waits up to 5 s for the cleanups. Without any, it waits up to 1.5 s for the replies to abandoned attempts,
+        and while closing for the acquires to end."""
+        # A release in a flow runs only once its caller starts it, which a `KeyboardInterrupt` may have prevented.
         for release in [each for each in self._cleanups if isinstance(each, _eager.Flow)]:
             release.start()
         # A grant may be in flight to a call that has ended. Closing before it arrives would leave the lock held.
@@ -535,6 +562,7 @@ def _forbidden(command: wire.Command) -> Forbidden:
     causes = [str(refusal(wire.Cause.FORBIDDEN))]
     if command.seconds > wire.LEASE_SECONDS_MAX:
         causes.append(f"more than {wire.LEASE_SECONDS_MAX} s needs the right `sticky`")
+    # This token marks an acquire by name, which extends the grant if the name already holds the key.
     if command.token == wire.BY_NAME_TOKEN:
         hold = "the identity's maximum hold, which counts from the name's grant"
         causes.append(f"or the name holds the key, and the lease would outlast {hold}")

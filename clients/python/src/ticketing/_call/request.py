@@ -92,20 +92,21 @@ class Request(NamedTuple):
     #: Infinite if the caller has set none.
     max_hold: float
     retry: bool
-    #: None unless the lock is renewed only because a block renews by default. On a server of level 1, such a block
-    #: falls back to one lease without renewal, and this is then its work budget.
+    #: Set only for a block whose caller has left ``renew`` open, so that it renews by default. A server that is too old
+    #: to renew gives such a block one *plain* lease instead, and this is then its work budget: the caller's, or 0. If
+    #: this is None, a request with ``renew`` fails on such a server.
     plain_budget: float | None
     #: False if the work budget is the default.
     has_chosen_budget: bool
-    #: The holder name, if the grant is to be converted into a sticky one.
+    #: For the acquire of a sticky lock, the name that will hold it. Empty for any other.
     holder: bytes = b""
     #: True for the lock of a job.
     is_run: bool = False
 
     @property
     def margin(self) -> float:
-        """Seconds before its deadline at which a renewed lock counts as lost. It is at most half of the lease, so that
-        the other half is left for renewing."""
+        """Seconds before the end of its lease at which a renewed lock counts as lost. It is the work budget, but at
+        most half of the lease, so that the other half is left for renewing, and at most half of the maximum hold."""
         return min(self.work_budget, self.lease_s / 2, self.max_hold / 2)
 
 
@@ -165,6 +166,7 @@ def check(
     limit = _check_limit(options.get("shared", False), options.get("permits"))
     # An immediate try has a wait of 0, but still needs time to connect and to get its reply.
     deadline, is_immediate = now + (wait_s or TRY_TIMEOUT), wait_s == 0
+    # Take this before the default below, which is meant for a lock that really is renewed.
     plain_budget = (work_budget or 0.0) if implies_renewal else None
     max_hold = max_hold or math.inf
     is_chosen = work_budget is not None

@@ -4,11 +4,12 @@ A caller may die while it waits, and must not leave a lock behind that lasts for
 
 1. If the name already holds the key, extend that grant and return it.
 2. Otherwise wait for a *short grant*: an ordinary one with a lease of 10 s.
-3. *Convert* the short grant into a sticky one. That removes its claim, so withdrawing the claim is always safe: it ends
-   the short grant or nothing.
+3. *Convert* the short grant into a sticky one. That removes its *claim*, the secret under which it was acquired. So
+   withdrawing the claim after a failure is always safe: it ends the short grant or nothing.
 
-A release may reach the server long after its caller has given up, repeated it and acquired again. So it looks the
-name's token up first, and releases only the grant with that token.
+Suppose that a release is delayed in the network. Its caller gives up, repeats it, and acquires again under the same
+name. The delayed release must not end that new grant. So a release first looks up the token of the name's grant, and
+releases only the grant with that token.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ async def _acquire(backend: Backend, command: wire.Command, request: Request) ->
     """Runs the three steps, and starts over if another call with the same name or an expiry gets in between."""
     now, deadline = asyncio.get_running_loop().time, request.deadline
     while True:
-        # `LockLost` means that the name does not hold the key.
+        # Step 1. `LockLost` means that the name does not hold the key.
         with contextlib.suppress(LockLost):
             return await _reacquire(backend, command.as_acquire(request.limit), deadline)
         # Once the wait has expired, the call gets one last immediate try.
@@ -68,8 +69,8 @@ async def _acquire(backend: Backend, command: wire.Command, request: Request) ->
             if request.is_immediate:
                 raise timed_out(command.key)
             request = request._replace(is_immediate=True, deadline=now() + TRY_TIMEOUT)
-        # Start over if the name has got the key meanwhile (`HeldByName`), or if the short grant has ended without being
-        # converted (`LockLost`).
+        # Steps 2 and 3. Start over if the name has got the key meanwhile (`HeldByName`), or if the short grant has
+        # ended without being converted (`LockLost`).
         with contextlib.suppress(HeldByName, LockLost):
             short = await backend.acquire(command.key, request)
             try:
@@ -85,7 +86,8 @@ async def _acquire(backend: Backend, command: wire.Command, request: Request) ->
 
 
 async def _reacquire(backend: Backend, command: wire.Command, deadline: float) -> StickyGrant:
-    """Extends and returns the grant that the name already has, if it satisfies the acquire."""
+    """Extends and returns the grant that the name already has. That grant must be at least as strict as the acquire: a
+    shared one, for example, does not satisfy an exclusive acquire."""
     try:
         return await backend.stick(command, deadline)
     except HeldByName:

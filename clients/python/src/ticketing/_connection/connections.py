@@ -42,7 +42,7 @@ from . import happy_eyeballs, sockets, wire
 from .routes import Routes
 from .session import CLOSED_IN_HANDSHAKE, EndReason, Session
 
-#: The maximum number of leaders' addresses that a client keeps beside the configured ones.
+#: The maximum number of *followed* addresses: those of leaders that nodes have named, and that the user has not listed.
 FOLLOWED_MAX = 8
 
 #: Seconds that connecting to a resolved name may take, TLS and the handshake included.
@@ -54,8 +54,8 @@ PAUSE_FIRST = 0.1
 #: The limit of that doubling.
 PAUSE_MAX = 3.2
 
-#: The maximum pause while the client is *in demand*, which means that it holds a lock or has a call in progress. A
-#: client that is well connected ignores this, see ``_rest``.
+#: The maximum pause while the client is *in demand*, which means that it holds a lock or has a call in progress. It
+#: does not apply while the client is *well connected*: to the leader, and to most of the configured nodes.
 PAUSE_IN_DEMAND_MAX = 0.2
 
 #: Seconds that a leader has to reply after another node has named it. Then the former leader is checked.
@@ -192,10 +192,11 @@ class Connections:
         """Waits for the session that should get the next request, and returns it once its protocol level is known.
 
         At ``deadline`` it raises the error that names the cause. At ``search_until`` it raises :class:`NoLeader`,
-        whatever the cause. It fails sooner if no address is connected and one has failed permanently. The flags make
-        exceptions:
+        whatever the cause. It fails sooner after a *permanent failure*: no address is connected, and one has refused
+        the auth token, failed the TLS handshake or broken the protocol. The flags make exceptions:
 
-        - ``outlasts_rotation``: keep waiting after a refused token or certificate, which may be in rotation.
+        - ``outlasts_rotation``: keep waiting after a refused token or certificate. An operator may be *rotating*
+          (replacing) the credentials, so that the client and the servers disagree only for a while.
         - ``is_cleanup``: keep waiting after those, and after a protocol error too. No caller could retry a cleanup, and
           that error may be what made it necessary. A cleanup is also sent while the client closes.
         - ``is_renewal``: send it while the client closes, because a running job needs it.
@@ -208,19 +209,24 @@ class Connections:
             if self._is_closed or (self._closing.done() and not is_cleanup and not is_renewal):
                 raise Closed("the client is closed")
             now = self._loop.time()
+            # Without a session, `until` is the time at which to choose again, if there is one.
             session, until = self._routes.choose(now)
             if session is not None:
                 if session.level:
                     return session
-                # The hello is sent only once a session is chosen. A follower of level 1 refuses a hello, so sending it
-                # at once would end every new connection to that node.
+                # Send the *hello*, which asks for the protocol level, and wait below for its reply. It is sent only
+                # once a session is chosen: a follower of level 1 refuses a hello, so sending it right after the
+                # handshake would end every new connection to that node.
                 session.negotiate()
-            # Only the finish of a run has both flags.
+            # Only the finish of a run has both flags. It must get through even if a shutdown has cancelled the
+            # connectors.
             if is_cleanup and outlasts_rotation:
                 self._restart_cancelled()
             permanent = self._permanent_failure()
+            # True if the flags let this request wait for the failure to pass.
             may_pass = is_cleanup or (outlasts_rotation and isinstance(permanent, (AuthRefused, TlsError)))
-            # Before failing, read the credentials again: their files may have been replaced.
+            # A permanent failure is raised, with two exceptions: the request may wait and a node has accepted this
+            # client before, or the files of the credentials have changed, so that a new dial may succeed.
             if permanent is not None and not (may_pass and self._settings.was_accepted) and not self._reread():
                 raise permanent
             if now >= deadline:
@@ -262,8 +268,9 @@ class Connections:
 
     def unserved(self) -> Error:
         """Returns the error of a call that timed out before it could be sent."""
-        # A node that is dialled again counts as connected until it has refused the token again. So the last refusal
-        # still applies while no session has had a reply.
+        # Suppose that the nodes refuse the auth token. After each new dial a node counts as connected until its refusal
+        # arrives, and meanwhile there is no permanent failure. So while every open session is still without a reply,
+        # the last refusal of the token is the cause.
         is_unanswered = not any(session.replies for session in tuple(self._sessions))
         permanent = self._permanent_failure() or (copy.copy(self._auth_refusal) if is_unanswered else None)
         if permanent is not None:
@@ -289,7 +296,7 @@ class Connections:
         return NoLeader(": ".join(causes))
 
     def obstacle(self) -> str:
-        """Returns the reason why requests get no reply, as text for a message. Any thread may call this."""
+        """Returns the text of :meth:`unserved`, for messages such as that of a lost lock. Any thread may call this."""
         return "" if self._is_closed else str(self.unserved())
 
     def _reread(self) -> bool:
@@ -336,6 +343,7 @@ class Connections:
             if session.end_reason is None:
                 _dial_log.debug("connected to %s", address)
                 await session.ended
+                # A connection that worked resets the pauses, and its end is worth a new warning.
                 if session.has_served or self._loop.time() >= started + WORKING_AFTER:
                     failures, logged = 0, None
             elif self._routes.stop_following(index):
@@ -349,6 +357,8 @@ class Connections:
             is_news &= session.end_reason is not EndReason.REPLACED
             _dial_log.log(logging.WARNING if is_news else logging.DEBUG, "no connection: %s", cause)
             logged = cause
+            # The pauses in a row are 0 to 0.1 s, 0.05 to 0.1 s, 0.1 to 0.2 s, and so on up to 1.6 to 3.2 s. The
+            # exponent is capped only to keep the number small.
             longest = min(PAUSE_MAX, PAUSE_FIRST * 2 ** min(max(0, failures - 1), 16))
             pause = random.uniform(longest / 2 if failures else 0.0, longest)
             failures += 1
@@ -362,9 +372,9 @@ class Connections:
 
         A new call never ends the first step, so that many calls do not cause as many dials. After each step:
 
-        - A client that is well connected continues the pause, because thousands of holders would flood a node that is
-          down.
-        - Otherwise a client that is in demand dials now.
+        - A client that is connected to the leader and to most nodes continues the pause. It does not need this node,
+          and thousands of holders would flood a node that is down.
+        - Otherwise a client that holds a lock or has a call in progress dials now.
         - Any other client sleeps for the rest of the pause, unless a call begins."""
         step = random.uniform(PAUSE_IN_DEMAND_MAX / 2, PAUSE_IN_DEMAND_MAX)
         while True:
@@ -409,6 +419,7 @@ class Connections:
         unreached = Session(self, index, auth_token)
         with _ending_on_error(unreached, address):
             await happy_eyeballs.race(await sockets.resolve(host, port), CONNECT_TIMEOUT, try_target)
+        # The hint about a missing challenge stays only if TCP has connected and no handshake was completed.
         if connector.winner is not None or not connector.sockets:
             connector.mute_address = None
         if connector.winner is not None:
@@ -439,6 +450,7 @@ class Connections:
 
     def _disconnected(self, session: Session) -> None:
         """Records why an address has no connection, and updates the routes."""
+        # A node offers a level or serves only after it has accepted the credentials.
         self._settings.was_accepted |= session.level > 0 or session.has_served
         failure = _failure_of(session, self._routes.address(session.index))
         connector = self._connectors[session.index]
@@ -451,7 +463,10 @@ class Connections:
         self.notify()
 
     def leader_announced(self, session: Session, address: str) -> bool:
-        """Handles an announcement: moves requests away from the connections that it outdates, and to the new leader."""
+        """Handles a node's announcement that ``address`` leads. Returns whether that is surely another node.
+
+        If this node named another leader before, the connections that still name that one may become *outdated*. Their
+        requests move away, and their heartbeats test whether they are still alive."""
         former = self._routes.leader()
         for outdated in self._routes.compare_announcement(session.index, address, self._loop.time()):
             outdated.superseded()
@@ -460,19 +475,22 @@ class Connections:
         return self._routes.is_other_node(session.index, address)
 
     def _leader_named(self, session: Session, address: str, former: Session | None) -> None:
-        """Handles the news from ``session`` that the node at ``address`` leads. ``former`` was the leader's session
-        until now."""
+        """Handles the news from ``session`` that the node at ``address`` leads: the node has announced that, or has
+        answered a request that only a leader answers. This updates the routes, dials that leader, and moves requests
+        away from ``former``, the leader's session until now."""
         self._follow(address)
         self._dial_leader(self._routes.leader_announced(session.index, address, self._loop.time()))
         if address != self._referred_to:
             self._referred_to = None
-        # `former` may be a listed alias of the very leader that the client now follows under its announced name. It
-        # then keeps its requests, because a release that is repeated on the new session would not report success.
+        # Move the requests, with one exception. Suppose that the user lists the leader under another name, and `former`
+        # is that connection. The client now also connects to the announced name, but both lead to the same node. So
+        # `former` keeps its requests if it announces that followed leader too: a release that is repeated on the new
+        # session would find its grant ended, and not report success.
         if former is None or former is session or not self._routes.names_followed_leader(former.index):
             self._supersede(former)
         named = self._routes.leader()
         if former is not None and named is not None and named not in (former, session):
-            # The new leader was named by another node, whose news may be old.
+            # The leader has changed on the word of a third node, whose news may be old. Check on that in a second.
             self._loop.call_later(HEARSAY_TIMEOUT, self._check_former_leader, named, named.replies, former)
 
     def _check_former_leader(self, named: Session, replies: int, former: Session) -> None:
@@ -503,14 +521,16 @@ class Connections:
             former.superseded()
 
     def suspect(self, session: Session) -> None:
+        # A renewal on `session` has no reply. If another node confirms that it leads, the requests move there.
         for other in self._sessions - {session}:
             other.ask_if_leading()
 
     def found_dead(self, session: Session) -> None:
         _log.warning("no reply to a probe for 5 s, reconnecting to %s", self._routes.address(session.index))
         session.end(EndReason.REPLACED, "no answer in time")
-        # A firewall that forgot one connection has probably forgotten all, unless another one has brought news of a
-        # leader. Finding them dead one by one would take seconds for each.
+        # A firewall that forgot one connection has probably forgotten all, and finding them dead one by one would take
+        # seconds for each. So replace the idle ones too. A connected leader shows that news still arrives, and then
+        # they stay.
         if self._routes.leader() is None:
             for other in [each for each in self._sessions if each.is_idle()]:
                 other.end(EndReason.REPLACED)
@@ -519,6 +539,7 @@ class Connections:
         return self._routes.is_outdated(session.index)
 
     def found_leading(self, session: Session) -> None:
+        # The node has proved that it leads, which counts as an announcement of itself.
         self._leader_named(session, self._routes.address(session.index), self._routes.leader())
 
     def _follow(self, address: str) -> None:

@@ -1,8 +1,8 @@
-"""Tries the IP addresses of one name side by side, as in RFC 8305 ("Happy Eyeballs"). Each dial uses this.
+"""Tries the IP addresses of one name side by side, as in RFC 8305 ("Happy Eyeballs").
 
-Otherwise a first address that never replies would use up the time of every dial. Unlike in the RFC and in asyncio, an
-address wins only when its handshake is complete, because a frozen server or a proxy without a backend still accepts
-connections.
+Each *dial*, which is one try to connect to a node, uses this. Otherwise a first address that never replies would use up
+the time of every dial. Unlike in the RFC and in asyncio, an address wins only when its handshake is complete, because a
+frozen server or a proxy without a backend still accepts connections.
 """
 
 from __future__ import annotations

@@ -4,21 +4,23 @@ While an acquire or a watch waits, a timer *ticks* every 0.5 s:
 
 - With an acquire, each tick sends a *ping*, which has no reply. If the pings stop, the server drops the session's
   waiters. Otherwise each acquire of a frozen client would block its key for a lease.
-- After 3 s without a byte from the server, the session sends a *probe*. That is a repeated hello, which the server
-  answers at once, without a commit and whatever the identity's rights. After another 5 s of silence the connection is
-  dead, for example because a firewall has forgotten it.
+- After 3 s without a byte from the server, the session sends a *probe*. That repeats the *hello*, the request for the
+  server's protocol level, which the server answers at once, without a commit and whatever the identity's rights. After
+  another 5 s of silence the connection is dead, for example because a firewall has forgotten it.
 
 A false alarm would fail the calls that do not retry. So any received byte counts as a sign of life, and an overloaded
 server keeps its connection. The silence is counted in ticks, so a pause of this process counts as only one.
 
-The heartbeat also tests an idle connection that is *outdated*: its node still names a former leader (see routes.py). If
-that node's machine has rebooted, the connection would never announce that the node now leads. So:
+The heartbeat also tests an idle connection that is *outdated*: its node still names a leader that another node has
+stopped naming. If that node's machine has rebooted, the connection is dead, and would never announce that the node now
+leads. So:
 
-1. After one tick the session writes a *keep-alive*, to which such a machine replies with a TCP reset. The delay is
-   needed because a former leader may be closing the connection, and a reset could discard its refusals.
-2. If the connection is still outdated, silent and idle 5 s later, it is replaced. An unacknowledged keep-alive stops
-   the kernel's own probes, so the dead connection would stay for minutes, until its node may lead again. Replacing it
-   is safe: it has no call to lose, and a healthy node would have announced the new leader.
+1. After one tick the session writes a *keep-alive*, an empty line, to which such a machine replies with a TCP reset.
+   The delay is for a former leader that is just closing the connection: a write could cause a reset there too, which
+   would discard the refusals that it has sent.
+2. If the connection is still outdated, silent and idle 5 s later, it is replaced. The kernel would take minutes to give
+   it up, because it suspends its own TCP probes while the keep-alive is unacknowledged, and by then that node may lead
+   again. Replacing it is safe: it has no call to lose, and a healthy node would have announced the new leader.
 """
 
 from __future__ import annotations
@@ -62,7 +64,8 @@ class Connection(Protocol):
 
 
 class Heartbeat:
-    """The pings and probes of one connection. At level 1 the adapter's own probes find a dead connection."""
+    """The pings and probes of one connection. A server of protocol level 1 gets neither. There _level1.py sends
+    requests of its own while an acquire waits, and their timeout finds a dead connection."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -107,12 +110,13 @@ class Heartbeat:
                 timer.cancel()
 
     def _keep_alive(self) -> None:
+        """Step 1 for an outdated connection. A busy one is left to the probes and its requests' timeouts."""
         if self._connection.is_idle():
             self._await_byte(ANSWER_TICKS)
             self._connection.write(wire.KEEP_ALIVE)
 
     def _await_byte(self, ticks_left: int) -> None:
-        """Counts down the ticks after a keep-alive, and has the connection replaced if no byte arrives."""
+        """Step 2: counts down the ticks after a keep-alive, and has the connection replaced if no byte arrives."""
         if not self._is_silent:
             return
         if ticks_left:
@@ -132,7 +136,7 @@ class Heartbeat:
             return connection.found_dead()
         self._timer = asyncio.get_running_loop().call_later(TICK, self._tick)
         if self._quiet_ticks == PROBE_AFTER_TICKS:
-            # The session need not track this hello, because a server may send its level unasked anyway.
+            # The probe. The session need not expect its reply, because a server may send its level unasked anyway.
             connection.write(wire.encode_release(0, wire.HELLO_KEY))
         elif self._is_pinging:
             connection.write(wire.PING)

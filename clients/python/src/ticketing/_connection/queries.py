@@ -5,7 +5,8 @@ sticky lock or a run. :class:`Queries` has a method for each kind, which writes 
 reply. If the session ends or another node leads, that future gets None, and ``remote.py`` sends the query again on the
 next session.
 
-The two functions at the end turn a server's refusal into an error.
+A *claim* is the secret that identifies one acquire, and a *withdrawal* ends whatever that claim holds or waits for. A
+*poll* asks for a key's holders. The two functions at the end turn a server's refusal into an error.
 """
 
 from __future__ import annotations
@@ -54,8 +55,8 @@ class Connection(Protocol):
     def deliver(self, answer: Answer, result: wire.Reply) -> None: ...
 
     def suspect(self, replies: int, patience: float) -> None:
-        """Handles a renewal that has had no reply for ``patience`` seconds. ``replies`` is the count when it was
-        sent."""
+        """Looks for another leader, and may end the session, because a renewal has had no reply for ``patience``
+        seconds. ``replies`` is the count of replies when it was sent."""
 
     def end_as_silent(self) -> None: ...
 
@@ -70,8 +71,9 @@ class _Query:
     answer: Answer
     #: Gets the reply as soon as it is read, even if no caller waits any more.
     apply: Callable[[wire.Reply], None]
-    #: The first one runs ``_overdue``. A renewal has a second one.
+    #: The first one runs ``_overdue``. A renewal has a second one, which runs :meth:`Connection.suspect`.
     timers: list[Timer | asyncio.TimerHandle]
+    #: Set only for a command.
     command: wire.Command | None = None
 
 
@@ -102,14 +104,16 @@ class Queries:
 
         def apply(reply: wire.Reply) -> None:
             if reply.op == "k":
+                # The lease was renewed. The second field is its length in milliseconds.
                 grant.extend(sent_at, lease_s, reply.numbers[1] / 1000)
             else:
                 grant.end(Loss.REFUSED)
 
         frame = wire.encode_renew(lease_s, owner, grant.token, grant.claim.secret, grant.key)
         query = self._send(owner, grant.key, frame, "k", apply)
-        # A renewal normally starts after a third of the time until the lost signal. If the second third passes without
-        # a reply, the last one is used to look for another leader.
+        # The lock counts as lost `margin` seconds before its lease ends: with the defaults, 20 s after the last
+        # renewal. This renewal normally starts after a third of that time, and gets the second third for its reply. The
+        # last third is left to look for another leader.
         patience = (grant.lease_s - grant.margin) / 3
         timer = self._loop.call_later(patience, self._connection.suspect, self._connection.replies, patience)
         query.timers.append(timer)
@@ -164,6 +168,8 @@ class Queries:
 
     def answered(self, reply: wire.Reply) -> None:
         """Passes a reply to its query."""
+        # The first field is the owner id. The reply must also name the query's key, and be of the expected kind or a
+        # refusal (b).
         query = self._sent.get(reply.numbers[0])
         if query is None or query.key != reply.body.partition(b" ")[0] or reply.op not in (query.op, "b"):
             raise wire.MalformedFrame("an answer to no request")
@@ -210,6 +216,7 @@ def refusal(cause: int) -> Error:
         error = Busy(f"the server is busy: {_CAUSES[cause]}")
         error.cause = wire.Cause(cause).name.lower()
         return error
+    # UNKNOWN, which is 0, stands for the plain "busy" of an old server.
     if cause in (wire.Cause.UNKNOWN, wire.Cause.SUPERSEDED):
         return Busy("the request was replaced or withdrawn" if cause else "the server is busy")
     # No other cause is expected here, so the client cannot be sure that nothing is held.

@@ -20,10 +20,12 @@ A configured address may be an *alias* of a node that announces another name, so
 each other. Suppose that the client lists a, b and c, which all announce the leader X. Then X goes silent, and b
 announces Y. The client cannot tell which of its connections leads to X. So, unless X and Y are both configured, it
 marks a and c, which still name X, as *outdated*. They are not chosen, their announcements do not count, and their
-requests move. That avoids the silent leader, and spares the successor's connection until it can serve.
+requests move. One of them may lead to X, where a request would hang. The other may lead to Y, which refuses requests
+until it can serve, and a refusal would end that connection.
 
 The first announcement on a connection outdates nothing, because it may be old news. A connection stops being outdated
-when it announces anything, when X is announced again without dispute, or when its turn comes after ``LEADER_TIMEOUT``.
+when it announces anything, when X is announced again and no up-to-date connection names another leader, or when its
+turn comes after ``LEADER_TIMEOUT``.
 """
 
 from __future__ import annotations
@@ -52,7 +54,8 @@ class _Node(Generic[Session]):
         self.leader: int | None = None
         #: True if it refused a request and has neither announced itself nor served since.
         self.refused = False
-        #: The address in its last announcement on this connection. A redirect does not change this.
+        #: The address in its last announcement on this connection, even an unknown one. It serves only to find outdated
+        #: connections. A redirect changes ``leader`` and ``announced``, but not this.
         self.named: str | None = None
         #: True if it still names a leader that another connection has stopped naming.
         self.is_outdated = False
@@ -75,8 +78,9 @@ class Routes(Generic[Session]):
         self._served: int | None = None
         #: The time since which neither of those two is connected.
         self._leaderless_since: float | None = None
-        #: The time at which a call first found no leader after connections became outdated. Their timeout starts no
-        #: earlier, or a client that was idle would begin with the silent node.
+        #: The time at which a call first found no leader; reset when connections become outdated. Their
+        #: ``LEADER_TIMEOUT`` starts no earlier. Otherwise it could expire while the client is idle, and the next call
+        #: would go straight to the silent node.
         self._searching_since: float | None = None
         #: True once a node has shown that it is not a single server.
         self._is_cluster = False
@@ -107,8 +111,8 @@ class Routes(Generic[Session]):
         return True
 
     def is_other_node(self, index: int, address: str) -> bool:
-        """Returns whether ``address`` is surely not the node at ``index``. A configured address may be another name
-        of a followed one."""
+        """Returns whether ``address`` is surely not the node at ``index``. Any two known addresses count as different
+        nodes, unless ``address`` is followed and ``index`` is configured: the configured one may be its alias."""
         other = self._find(address)
         return other is not None and other != index and (other < self._configured or index >= self._configured)
 
@@ -174,14 +178,15 @@ class Routes(Generic[Session]):
         if former is not None and former != address:
             are_listed = self._is_configured(self._find(former)) and self._is_configured(self._find(address))
             outdated = [] if are_listed else self._outdate(former, now)
-        # If no up-to-date connection disputes this leader, those that name it are no longer outdated.
+        # If every up-to-date connection names this leader or none, the outdated ones that name it were right after all.
         if all(node.is_outdated or node.named in (None, address) for node in self._nodes):
             for node in self._nodes:
                 node.is_outdated &= node.named != address
         return outdated
 
     def _outdate(self, former: str, now: float) -> list[Session]:
-        """Marks the connections that still name the leader ``former`` as outdated, and returns their sessions."""
+        """Marks the connections that still name the leader ``former`` as outdated, and returns their sessions. Neither
+        they nor ``former`` itself count as the leader any more."""
         outdated = []
         for index, node in enumerate(self._nodes):
             if node.session is not None and node.named == former and not node.is_outdated:
@@ -212,6 +217,7 @@ class Routes(Generic[Session]):
         # Until a followed address is connected, it may be an unreachable name of the node that already serves. So the
         # client stays with that node.
         is_unproven = node.session is None and not self._is_configured(leader) and self.leader() is not None
+        # In these cases the named node is worth dialling, but does not count as the leader yet.
         if node.refused or node.is_outdated or is_unproven:
             return leader
         self._served = None
@@ -284,17 +290,20 @@ class Routes(Generic[Session]):
     def _tried_from(self, node: _Node[Session], searching_since: float) -> float:
         """Returns the time from which a node may be tried although it is not known to lead.
 
-        That is almost at once if no usable announcement can be expected. Otherwise an election gets time to finish."""
+        If waiting for an announcement would not help (``is_leader_unknown``), that is 50 ms after it connected.
+        Otherwise an election gets ``LEADER_TIMEOUT`` to finish."""
         leaderless_since = node.connected_at if self._leaderless_since is None else self._leaderless_since
         if node.is_outdated:
             return max(searching_since, leaderless_since) + LEADER_TIMEOUT
         if node.announced:
-            # A followed address may be unreachable from here, and another name of a configured one.
+            # Waiting helps if this node's leader, or the client's, is at a configured address. Any other address may be
+            # unreachable from here, and just another name of a configured node, which only a request can find.
             is_leader_unknown = not self._is_configured(node.leader) and not self._is_configured(self._leader)
-            # But if the leader's connection has only just ended, wait for news: this node may have gone silent long
-            # ago.
+            # Waiting also helps if the client was connected to that leader until recently. An election is then likely,
+            # and this node is a poor guess: it may have gone silent long ago.
             is_leader_unknown &= not node.awaits_news
         else:
+            # This node has announced nothing yet. The node of a cluster will, but a single server never does.
             is_leader_unknown = not self._is_cluster
         if is_leader_unknown:
             return node.connected_at + ANNOUNCEMENT_TIMEOUT
@@ -309,6 +318,7 @@ class Routes(Generic[Session]):
                 continue
             leader = self._nodes[node.leader]
             if leader.session is not None and not leader.refused and not leader.is_outdated:
+                # The first two items rank the announcement, and the last one is the result.
                 found.append((node.leader == source, node.announced, node.leader))
         return max(found)[2] if found else None
 

@@ -3,19 +3,21 @@
 ``Connections`` creates a session when it dials, and hands it to calls. The session does the handshake, writes requests,
 and matches replies to them. It tracks attempts (acquire requests) and releases by token itself, and leaves all other
 requests to its ``Queries``. In this file an *answer* is what a waiting call receives, and ``owner`` is the id that a
-reply echoes.
+reply echoes. A *claim* is the secret that all attempts of one call share. A server of protocol *level* 1 stores no
+claims, so ``claim.is_stored`` is False for an attempt there. The session learns the level by sending a *hello*.
 
 An attempt counts as sent once its frame is handed to the transport. From then on, only a reply proves that it was not
 granted:
 
 - When its wait expires, the call waits for one more round trip. In that time it accepts a refusal, but no grant.
-- After that the attempt is *abandoned*: its call gets ``Indeterminate``, but its reply is still read. A grant that no
-  caller waits for is released in the background, or left to its claim.
+- After that the attempt is *abandoned*: its call gets ``Indeterminate``, but its reply is still read. If that is a
+  grant, the call's next attempt or its withdrawal ends it. At level 1 the grant is released by its token.
 - If an abandoned attempt gets no reply, the connection is closed, which removes it from the server's queue.
 
 A connection that ends with an unanswered attempt is reset. After a plain close the kernel keeps sending, so the attempt
-could be granted after an outage, when its call has ended. The same goes for a release by name, which could end the
-grant after its name has acquired it again. Other connections are closed as usual, because a late release is useful.
+could be granted after an outage, when its call has ended. The same goes for the release of a sticky lock by its
+holder's name, which could end the grant after that name has acquired it again. Other connections are closed as usual,
+because a late release is useful.
 
 A cluster's leader announces itself before it decides an acquire. So a grant or a timeout without any announcement
 proves a single server. That is an error if the client has other addresses, because each would grant the same lock.
@@ -143,10 +145,11 @@ class SessionOwner(Protocol):
         """Asks the other nodes whether they lead, because this one does not reply to a renewal."""
 
     def found_dead(self, session: Session) -> None:
-        """Replaces a connection whose probe got no reply."""
+        """Replaces a connection on which the heartbeat has asked for a sign of life, and has received none."""
 
     def is_outdated(self, session: Session) -> bool:
-        """Returns whether the session's node still names a former leader, see routes.py."""
+        """Returns whether the session is *outdated*: its node still names a leader that another node has stopped
+        naming."""
 
     def found_leading(self, session: Session) -> None:
         """The node has passed a leader check."""
@@ -199,7 +202,8 @@ class Session(asyncio.BufferedProtocol):
         self.detail = ""
         #: True once the lock table has replied here, which only a leader's or a single server's does.
         self.has_served = False
-        #: The protocol level: 1 or ``wire.LEVEL``, and 0 while it is unknown. Only a node that has served gets 1.
+        #: The protocol level: 1 or ``wire.LEVEL``, and 0 while it is unknown. It becomes 1 only once the node's lock
+        #: table has replied, see ``_level_offered``.
         self.level = 0
         #: The number of replies so far. Timers compare it with an earlier value to tell a slow server from a silent
         #: one.
@@ -207,6 +211,7 @@ class Session(asyncio.BufferedProtocol):
         self._timers = Timers()
         self.queries = Queries(self, self._timers)
         self.heartbeat = Heartbeat(self)
+        #: Encodes attempts for a server of level 1, and translates that server's replies into the current ones.
         self.level1 = _level1.Adapter(self, owner.release_in_background)
         #: The time at which the newest answered release was sent. The lock table was still serving after that.
         self.served_after: clock.Reading | None = None
@@ -314,32 +319,38 @@ class Session(asyncio.BufferedProtocol):
         del self._input[:start]
 
     def _handle_reply(self, reply: wire.Reply) -> None:
-        """Passes one reply to its handler. wire.py lists the ops."""
+        """Passes one reply to its handler. ``numbers`` are the fields of its header, and ``body`` is a key, an address
+        or an error's reason."""
         op, numbers, body = reply.op, reply.numbers, reply.body
-        # A node whose lock table is stuck still answers the heartbeat's probes, so those must not count as progress.
+        # Count every reply, except an offer of a level (H) once the level is known. The heartbeat asks for such offers
+        # as a sign of life, and a node whose lock table is stuck still sends them. So they are no progress.
         self.replies += op != "H" or not self.level
         if op == "g":
             self._granted(reply)
         elif op == "T":
-            # A timeout: the attempt was not granted within its wait.
+            # A timeout: the attempt with the owner id `numbers[0]` was not granted within its wait.
             error = self._single_server_error() or timed_out(body)
             self._not_acquired(numbers[0], body, error)
         elif op == "b" and numbers[0] in self._acquires:
-            # A refusal of an attempt. If the server only dropped it because the pings had stopped, the call sends
-            # another.
+            # A refusal of an attempt, with its owner id and its cause. SILENT means that the server dropped it from the
+            # queue because the heartbeat's pings had stopped, and the call then sends another. Any other cause becomes
+            # an error. A cause that is named in an attribute overrides the numeric one.
             answer = Refused(was_queued=True) if numbers[1] == wire.Cause.SILENT else refusal(numbers[1])
             self._not_acquired(numbers[0], body, named_refusal(reply) or answer)
         elif op in "bkdhSU":
             # The reply to a query, or its refusal.
             self.queries.answered(reply)
         elif op == "R":
+            # A release has ended the grant with the token `numbers[0]`.
             self._release_answered(numbers[0], body, ReleaseAnswer.RELEASED)
         elif op == "N":
+            # A release has found no current grant with that token.
             self._release_answered(numbers[0], body, ReleaseAnswer.NOT_CURRENT)
         elif op == "H":
+            # The server offers the protocol level `numbers[0]`.
             return self._level_offered(numbers[0])
         elif op == "L":
-            # The node announces the leader.
+            # The node announces the leader. Unless that is surely another node, this one may lead.
             self._has_announced = True
             if not self._connections.leader_announced(self, body.decode("utf-8", "replace")):
                 self._may_have_led = True
@@ -379,15 +390,16 @@ class Session(asyncio.BufferedProtocol):
 
     def _end_as_refused(self) -> None:
         """Ends the session because its node does not lead."""
-        # Only the nodes of a cluster refuse like this, and such a node announces itself before it serves. So one that
-        # has never done so has executed nothing.
+        # Only the nodes of a cluster refuse like this, and such a node announces itself as the leader before it serves.
+        # So if each of its announcements named another node, it has executed nothing on this connection.
         self.end(EndReason.REFUSED if self._may_have_led else EndReason.NOT_LEADING)
 
     def _level_offered(self, level: int) -> None:
-        """Handles the server's offer of a protocol level. It is the reply to a hello or a probe, or comes unasked when
-        the cluster switches formats."""
+        """Handles the server's offer of a protocol level. It is the reply to the hello, or to the heartbeat's repeat of
+        it, or comes unasked when an upgraded cluster switches to its new formats."""
         if not self._has_sent_hello:
             raise wire.MalformedFrame("an answer to no hello")
+        # The hello is a release of token 0, and is tracked like one. The offer takes the place of its reply.
         if (0, wire.HELLO_KEY) in self._releases:
             self._resolve_release(0, wire.HELLO_KEY, ReleaseAnswer.NOT_CURRENT)
         if level >= wire.LEVEL:
@@ -420,6 +432,7 @@ class Session(asyncio.BufferedProtocol):
                 self.release(key, token)
             return self._not_acquired(owner, key, error)
         self._remove_answered(owner, attempt)
+        # The wait has expired, or the attempt was abandoned or cancelled. No caller gets this grant.
         if attempt.is_late or attempt.answer.done():
             attempt.claim.grant_unused(token)
             return _fail(attempt.answer, Indeterminate("the grant came after the end of the wait"))
@@ -441,6 +454,7 @@ class Session(asyncio.BufferedProtocol):
         if attempt is None or attempt.claim.key != key:
             raise wire.MalformedFrame("an answer to no request")
         self._remove_answered(owner, attempt)
+        # If it is certain that this attempt holds nothing, the claim need not be withdrawn because of it.
         if isinstance(answer, Refused) or answer.is_definitive:
             attempt.claim.refused()
         if isinstance(answer, Error):
@@ -528,10 +542,10 @@ class Session(asyncio.BufferedProtocol):
         self._connections.found_dead(self)
 
     def replace_if_outdated(self) -> None:
-        """Ends the session if its node still names a former leader. The heartbeat calls this after an unanswered
-        keep-alive."""
-        # Replace only this connection. The others work, and might not be dialled again, because a name server may have
-        # failed with the leader.
+        """Ends the session if its node still names a former leader. The heartbeat calls this when such a connection is
+        idle, and has stayed silent for 5 s after an empty line was written to test it."""
+        # Unlike `found_dead`, this leaves the client's other connections alone. Suppose that the failed leader's host
+        # also ran the name server: a working connection that is closed now could not be dialled again.
         if self._connections.is_outdated(self):
             self.end(EndReason.REPLACED, "no answer in time")
 
@@ -575,22 +589,24 @@ class Session(asyncio.BufferedProtocol):
         self.queries.hand_back(keep_withdrawals=True)
 
     def awaits_late_reply(self) -> bool:
-        """Returns whether the server owes a reply to an attempt whose call has ended without a ticket."""
+        """Returns whether the server owes a reply to an abandoned attempt whose grant would have to be given back: its
+        call has ended without a ticket, or it was sent at level 1."""
         attempts = self._acquires.values()
         return any(attempt.answer.done() and attempt.claim.is_unwanted for attempt in attempts)
 
     def suspect(self, replies: int, patience: float) -> None:
-        """Handles a renewal that has had no reply for ``patience`` seconds. ``replies`` is the count when it was
-        sent."""
+        """Handles a renewal that has had no reply for ``patience`` seconds: asks the other nodes whether they lead, and
+        may end this session. ``replies`` is the session's count of replies when the renewal was sent."""
         self._connections.suspect(self)
-        # If nothing has arrived since, this connection may be dead, and a new one would help. But ending it makes its
-        # attempts indeterminate, and the brief patience of a short lease is too little evidence for that.
+        # If no reply has arrived since, this connection may be dead, and a new one would help. But ending it makes its
+        # attempts indeterminate. So with attempts in flight it ends only if the silence has lasted 1.5 s. The patience
+        # of a short lease is less than that, and too little evidence.
         if self.replies == replies and (not self._acquires or patience >= LATE_ANSWER_TIMEOUT):
             self.end_as_silent()
 
     def ask_if_leading(self) -> None:
-        """Sends a leader check, and routes requests here if the node passes. A follower redirects the client
-        instead."""
+        """Like :meth:`check_leader`, but also acts on the result: if the node passes, the client routes its requests
+        here. A follower refuses the check, which ends this session."""
 
         def answered(answer: asyncio.Future[ReleaseAnswer]) -> None:
             if answer.result() is ReleaseAnswer.NOT_CURRENT and self.end_reason is None:
@@ -600,7 +616,8 @@ class Session(asyncio.BufferedProtocol):
             check.add_done_callback(answered)
 
     def check_leader(self) -> asyncio.Future[ReleaseAnswer] | None:
-        """Sends a leader check. Returns None instead if the session has ended, or a release is already in flight."""
+        """Sends a leader check, and returns a future for its answer: ``NOT_CURRENT`` if the node leads. It sends
+        nothing and returns None if the session has ended, or if a release is already in flight."""
         return None if self._releases or self.end_reason else self.release(LEADER_CHECK_KEY, 0)
 
     def release(self, key: bytes, token: int) -> asyncio.Future[ReleaseAnswer]:
@@ -617,8 +634,8 @@ class Session(asyncio.BufferedProtocol):
         """Moves requests away, because another node now leads.
 
         Queries and releases are repeated there: however often a token is released, that ends at most one grant. An
-        attempt stays, because this node may have granted it, unless its call has ``retry`` and can replace that grant
-        under its claim."""
+        attempt normally stays, because this node may have granted it. It is abandoned only if its call still waits for
+        it, has ``retry`` and time left, and has a stored claim. The call's next attempt then replaces any grant."""
         for owner, attempt in self._acquires.items():
             if attempt.claim.is_stored and attempt.request.retry and not attempt.is_late and not attempt.answer.done():
                 self._abandon(owner, attempt)
@@ -673,6 +690,7 @@ class Session(asyncio.BufferedProtocol):
         self.end_reason, self.detail = reason, detail
         if self._transport is not None:
             self._flush()
+            # After a refusal of the whole session the server grants nothing more, so no reset is needed.
             if self.must_reset() and not reason.refuses_acquires:
                 self.reset_on_close()
                 self._transport.abort()
@@ -701,7 +719,8 @@ class Session(asyncio.BufferedProtocol):
                 waiter.set_result(None)
 
     def unanswered_release(self) -> ReleaseAnswer:
-        """Returns what became of a release that got no reply here."""
+        """Returns what became of a release that got no reply here. It surely was not executed if the node refused the
+        auth token, or refused the session without having led. In every other case it may have been."""
         is_undone = self.end_reason in (EndReason.NOT_LEADING, EndReason.AUTH)
         return ReleaseAnswer.REFUSED if is_undone else ReleaseAnswer.UNANSWERED
 

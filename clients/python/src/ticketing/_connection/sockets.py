@@ -1,4 +1,4 @@
-"""Resolves names and opens TCP connections for a dial, in any event loop.
+"""Resolves names and opens the TCP connections to a node, in any event loop.
 
 It also keeps a list of the sockets that it has opened, so that a forked child can let go of its copies.
 """
@@ -97,10 +97,12 @@ def _drop_inherited() -> None:
     The child's copy of a socket would keep the parent's session open after the parent has gone. The descriptors are
     replaced and not closed, because socket objects still have their numbers, and could touch a file that reuses one."""
     for connection, (file, loop) in list(_SOCKETS.items()):
-        # A child that runs its parent's loop could not unregister a replaced socket, and would spin on its EOF.
+        # Skip the sockets of a loop that is still running in this child, as after a fork inside a coroutine. That loop
+        # could not unregister a replaced socket, and would spin on its EOF.
         if loop == id(asyncio._get_running_loop()):
             continue
-        # If the fork ran no hooks, the child may have closed the descriptor by now, and reused its number.
+        # After a fork from C, this runs only at the child's first call. By then the child may have closed the
+        # descriptor and reused its number, so check that it is still the same file.
         with contextlib.suppress(OSError):
             if os.path.samestat(file, os.fstat(connection.fileno())):
                 with open(os.devnull, "rb") as nothing:

@@ -2,7 +2,8 @@
 
 A *frame* is one letter (its *op*), a binary header whose size the op fixes, a body and a newline. *Attributes* are
 frames with the op ``+``, which add a name and a value to the next frame. A request's ``owner`` is an id that its reply
-echoes.
+echoes. A ``claim`` is the random secret that identifies one acquire across its attempts, and a ``limit`` is the maximum
+number of holders that the acquire accepts.
 
 The replies, with the fields of their headers, which become ``Reply.numbers``::
 
@@ -111,8 +112,11 @@ class Step(enum.IntEnum):
 
 
 class Command(NamedTuple):
-    """A request about a sticky lock or a run. Its ``op`` is ``s`` to extend, convert or look up a sticky grant, ``x``
-    to release one by name, or ``u`` for a step of a run."""
+    """A request about a sticky lock, which belongs to a holder name, or about a run of a job. Its ``op`` is one of:
+
+    - ``s``: extends or looks up the name's grant, or *converts* an ordinary grant into a sticky one.
+    - ``x``: releases the name's grant.
+    - ``u``: a step of a run."""
 
     op: str
     key: bytes
@@ -133,6 +137,8 @@ class Command(NamedTuple):
         return self._replace(token=BY_NAME_TOKEN, claim=limit.to_bytes(CLAIM_BYTES, "big"))
 
     def encode(self, owner: int) -> bytes:
+        """Returns the frame: the op, the step (only ``u``), the seconds, owner, token and claim, and then the body. A
+        release (``x``) has no seconds and no claim."""
         header = struct.pack(">QQ", owner, self.token)
         if self.op != "x":
             header = struct.pack(">I", self.seconds) + header + self.claim
@@ -189,7 +195,8 @@ def encode_claimed(
     label: bytes,
     holder: bytes = b"",
 ) -> bytes:
-    """Encodes an attempt under a claim. With ``holder`` it asks for the short grant of a sticky acquire."""
+    """Encodes an acquire request, which is number ``attempt`` under its claim. With ``holder`` it asks for the ordinary
+    grant that a sticky acquire of that name then converts."""
     header = struct.pack(">BBQH16sI", wait_s, lease_s, owner, limit, claim, attempt)
     frame = b"n" + header + key + b" " + holder if holder else b"a" + header + key
     return frame + b" " + label + b"\n" if label else frame + b"\n"
@@ -229,7 +236,7 @@ def decode(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
         raise MalformedFrame(f"an invalid frame {reply.op}")
     if reply.op != "h":
         return reply, end
-    # A list of holders continues with one frame for each.
+    # A list of holders continues with one frame for each. Its third field is their count.
     holders = []
     for _ in range(reply.numbers[2]):
         entry, end = _decode_frame(buffer, end)
@@ -261,7 +268,8 @@ def _decode_frame(buffer: bytearray, start: int) -> tuple[Reply | None, int]:
 
 
 def _is_valid(reply: Reply) -> bool:
-    """Checks the ranges of a reply's fields. A holder's entry is invalid outside its list."""
+    """Checks the ranges of a reply's fields: a level or a grant's token is above 0, a refusal has a known cause, and a
+    list of holders is within its maximum. A holder's entry is invalid outside its list."""
     if reply.op in "Hg":
         return reply.numbers[0] > 0
     if reply.op == "b":

@@ -1,7 +1,9 @@
-"""Calls back when a hold is lost or released. ``Ticket.lost`` waits for an alarm, and a block is cancelled by one.
+"""Calls back when a ticket's locks are lost or released.
 
-A plain timer will not do, because the time moves: a renewal puts it off, and a refusal or a release brings it forward.
-So the alarm computes the time left again whenever its timer fires, or a grant wakes it.
+``Ticket.lost`` waits for an alarm, and the block of an ``async with`` is cancelled by one.
+
+A plain timer will not do, because the time of the loss moves: a renewal puts it off, and a refusal or a release brings
+it forward. So the alarm computes the time left again whenever its timer fires, or a grant wakes it.
 """
 
 from __future__ import annotations

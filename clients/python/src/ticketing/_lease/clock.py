@@ -11,7 +11,8 @@ import functools
 import time
 from collections.abc import Callable
 
-#: A moment on both clocks, in seconds. Later ones are never less.
+#: A moment, in seconds, on the clock that runs during sleep and on the one that is never adjusted. Neither runs
+#: backwards, so readings can be compared as tuples.
 Reading = tuple[float, float]
 
 

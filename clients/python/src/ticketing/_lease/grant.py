@@ -5,13 +5,18 @@ sent, and only a reply starts a new one. The end of the term is the *deadline*. 
 earlier, so that the work has time to stop. With the defaults, the deadline is 30 s after the last renewal, and the
 signal 20 s after it. A loss is final, because the holder may already have acted on it.
 
-The default margin is meant for an outage. Suppose instead that the process stalls, and resumes with 8 s left. No
-renewal has failed, and nobody else can have the lock before the deadline. So the signal is held back until a renewal
-has gone unanswered, for at most half of the time left: here 4 s. There are two exceptions:
+The margin comes from the *work budget*, the time that the work needs to stop. Unless the caller chose one, the lock has
+the *default margin*, normally a third of the lease, which is meant for an outage. Suppose instead that the process
+stalls, and resumes with 8 s left. No renewal has failed, and nobody else can have the lock before the deadline. So the
+signal is *held back* until a renewal has gone unanswered, for at most half of the time left: here 4 s. There are two
+exceptions:
 
 - Work that *checks* for a loss must not start a step meanwhile. The blocking client's check waits for the renewal, and
   any other check reports the lock as lost.
 - If the caller chose the margin, the signal never waits for a renewal, because the next step may need all of it.
+
+A *maximum hold* limits the total time of a lock, however often it is renewed. The caller can set one, and so can the
+server, for the client's identity.
 
 Nothing here has a timer. Whoever calls ``remaining`` first after the time has come records the loss.
 """
@@ -66,7 +71,8 @@ class Grant:
         #: Returns whether a renewal will be tried. It is set only for a renewed lock with the default margin, whose
         #: signal may be held back.
         self.will_renew: Callable[[], bool] | None = None
-        #: True if a renewal has gone unanswered since the last reply.
+        #: True once the renewal has waited so long for a reply that this is an outage and no stall. The signal is then
+        #: no longer held back. renewal.py sets this, and a successful renewal clears it.
         self.is_unanswered = False
         #: True once a block or a job runs under it.
         self.has_block = False
@@ -75,8 +81,9 @@ class Grant:
         #: False if nothing renews it: the caller got it without renewal, and has not renewed it by hand. The message of
         #: a loss then advises renewal.
         self.is_renewed = True
-        #: Returns the reason why renewals reach no leader, for the message of a loss. Unless a renewal has failed since
-        #: the last successful one, this is ``str``, which returns "".
+        #: Returns the reason why renewals reach no leader, for the message of a loss. The backend sets it when a
+        #: renewal fails or is slow. Before that, and after a successful renewal, it is ``str``, because ``str()``
+        #: returns "".
         self.obstacle: Callable[[], str] = str
         #: Describes the loss, once there is one.
         self.explanation = ""
@@ -90,7 +97,8 @@ class Grant:
         self._term = since, waited + lease_s
         #: The caller's maximum hold, also as a moment and a length.
         self._max_hold = since, math.inf
-        #: The first work budget, also as a moment and a length. It begins with the work.
+        #: One work budget from the start of the work, also as a moment and a length. In some cases the signal waits for
+        #: its end, see :meth:`_until_signal`.
         self._first_budget = since, 0.0
         #: While the signal is held back for a renewal: the seconds before the deadline at which that ends.
         self._try_until: float | None = None
@@ -129,7 +137,7 @@ class Grant:
         """Notes that the work begins now, and sets the margin.
 
         However it is renewed, the lease ends after ``max_hold``, unless an earlier maximum hold is still set.
-        ``budget`` is the first work budget, see :meth:`_until_signal`."""
+        ``budget`` is the work budget, of which the first one starts now."""
         now = clock.now()
         if self._max_hold[1] == math.inf:
             self._max_hold = now, max_hold
@@ -138,6 +146,7 @@ class Grant:
 
     def is_extendable(self) -> bool:
         """Returns whether a renewal can still help, because the lease ends before any maximum hold."""
+        # The identity's maximum hold is not reached, and the caller's is either unset or ends after this term.
         return not self._is_last_term and (self._max_hold[1] == math.inf or _left(self._term) < _left(self._max_hold))
 
     def next_lease_s(self) -> int:
@@ -179,12 +188,14 @@ class Grant:
         The signal is due at once, except in the two cases below."""
         is_extendable, will_renew = self.is_extendable(), self.will_renew
         if is_extendable and not (is_check or self.is_unanswered) and will_renew is not None and will_renew():
-            # No renewal has failed, so the process has probably stalled. The renewal gets half of the time that was
-            # left when this was first noticed.
+            # The lock has the default margin, a renewal is coming and can help, none has gone unanswered, and the work
+            # is not asking. So the process has probably stalled, and the signal is held back. The renewal gets half of
+            # the time that was left when this was first noticed.
             try_until = self._try_until = self._try_until or max(left, 0) / 2
             return left - try_until
-        # The first work budget is not cut short, unless the deadline comes first. That applies to a block that chose
-        # its budget, and to any work that a maximum hold ends: work that fits into the budget must be able to finish.
+        # Work that fits into one budget must be able to finish. So the signal waits for the end of the first budget, or
+        # for the deadline if that comes sooner. This applies to any work that a maximum hold ends, and to a block that
+        # chose its budget, which therefore has no `will_renew`.
         has_budget = not is_extendable or (self.has_block and will_renew is None)
         return min(left, _left(self._first_budget)) if has_budget else 0.0
 

@@ -1,18 +1,22 @@
 """Renews the lease of one grant in the background, and watches its key for a release by force.
 
-With the defaults, the lost signal comes 20 s after the last renewal, and the next renewal starts after 6.7 s. Handles:
+The *lost signal* tells the work to stop, one *margin* before the lease ends. With the defaults, the lease is 30 s and
+the margin 10 s. So the signal comes 20 s after the last renewal, and the next renewal starts after 6.7 s. Handles:
 
 - The leader fails. Renewing after a third of the time leaves two thirds to find the next leader.
-- The process stalls, perhaps between sending a renewal and reading its reply. That must not look like an outage, so the
-  wait for the reply is counted in four *ticks*, and a stall of any length counts as one. Together they take a third of
-  what is left of the lease. So a holder that really is cut off knows it before the default margin begins.
+- The process stalls, perhaps between sending a renewal and reading its reply. That must not look like an outage, so
+  unless the caller chose the margin, the grant *holds back* its signal until a renewal counts as unanswered. The wait
+  for the reply is counted in four *ticks*, and a stall of any length counts as one. Each tick takes a tenth of what is
+  then left of the lease. With the defaults they begin with 23.3 s left and end with 15.3 s left, so a holder that
+  really is cut off gets its signal on time.
 - The program keeps no reference to its ticket, and continues to work. The renewal keeps the ticket alive.
 - An operator releases the lock by force. A watch shows that the token is gone, and a renewal confirms it at once. The
   watch alone proves nothing, as a deposed leader may have answered it. Only exclusive locks are watched: n holders of a
   shared one would each receive n entries at every change.
 
-With the asyncio client, a grant can have two renewals: one in the application's loop, and a later one in the standby
-thread (standby.py). Between two requests there is only a timer of the event loop. A forked child never runs that loop.
+With the asyncio client, a grant can have two renewals: one in the application's loop, and a later one in the *standby
+thread*, which takes over while that loop is blocked. Between two requests there is only a timer of the event loop. A
+forked child never runs that loop.
 """
 
 from __future__ import annotations
@@ -41,6 +45,7 @@ WATCH_PAUSE = 0.1
 RETRY_PAUSE = 0.2
 
 #: The ticks after which a renewal counts as unanswered, and the share of the remaining lease that each one takes.
+#: Together they take 1 - 0.9 ** 4 of it, about a third.
 UNANSWERED_TICKS = 4
 TICK_SHARE = 1 / 10
 
@@ -98,7 +103,8 @@ class Renewal:
     def _start_renewal(self) -> None:
         if not self._is_wanted():
             return self.stop()
-        # The ticks matter only for a grant whose lost signal may be held back for a renewal.
+        # Start the ticks unless they already run. Only a grant that may hold back its signal needs them, and only such
+        # a grant has `will_renew`.
         if self._tick_timer is None and self._grant.will_renew is not None:
             self._schedule_tick(1)
         self._renewing = self._loop.create_task(self._renew())

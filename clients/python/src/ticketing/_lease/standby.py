@@ -1,9 +1,10 @@
 """Renews the leases of an asyncio client whose event loop is too busy to do it.
 
 Calls and renewals run in the application's loop, which saves two thread switches for each call. But the application may
-block that loop. So a *standby* thread checks each renewed lease a little later: with the defaults, the loop renews
-after 6.7 s, and the thread after 10 s if the loop has not. The thread uses connections of its own. Renewals only ever
-extend a lease, so it is harmless if both send one.
+block that loop. So a *standby* thread checks each renewed lease a little later. With the defaults, a lock counts as
+lost 20 s after its last renewal: that is its *lost signal*. The loop renews after 6.7 s, and the thread after 10 s if
+the loop has not. The thread uses connections of its own. Renewals only ever extend a lease, so it is harmless if both
+send one.
 """
 
 from __future__ import annotations
@@ -60,8 +61,8 @@ class Standby:
         self._new.pop(grant, None)
 
     def start(self, watchdog: Watchdog) -> None:
-        """Runs a watchdog in the thread. If the thread cannot start, it renews nothing either, so no watchdog is
-        needed."""
+        """Runs a watchdog in the thread, which ends an election's leadership if the application's loop hangs. If the
+        thread cannot start, it renews nothing either, so no watchdog is needed."""
         with contextlib.suppress(RuntimeError, Closed):
             _RUNNER.submit(watchdog.check)
 

@@ -1,8 +1,9 @@
 """Ends the leadership of a program that has won an election, and whose event loop then hangs.
 
-The standby thread would renew its lock for ever, and no candidate could take over from a leader that does nothing. So
-that thread also *probes* the application's loop, by scheduling a callback in it. If none runs for three leases, the
-lock counts as lost. It is not released, because the leader may still be at work. Its last lease runs out instead.
+The *standby thread* renews leases while the application's loop is blocked. It would renew this leader's lock for ever,
+and no candidate could take over from a leader that does nothing. So that thread also *probes* the application's loop,
+by scheduling a callback in it. If none runs for three leases, the lock counts as lost. It is not released, because the
+leader may still be at work. Its last lease runs out instead.
 """
 
 from __future__ import annotations
