@@ -105,7 +105,8 @@ func (c *connections) makeAttempts(ctx context.Context, r request, claim *claim)
 		case err == nil:
 			return granted, nil
 		case err == errRefused || err == errRepeat:
-			// The node refused the session, another node now leads, or the call's wait is longer than one request's.
+			// Either the attempt was not executed, because its session was refused or had already ended (errRefused).
+			// Or another node now leads, or the call's wait is longer than one request's (errRepeat).
 			continue
 		case err == errRefusedInQueue:
 			// The attempt had waited in a leader's queue, and was dropped without a grant. Make another attempt if

@@ -107,8 +107,7 @@ func (s *session) sendAttempt(owner uint64, r request, claim *claim) *attempt {
 	return attempt
 }
 
-// awaitResult waits for the attempt's result, until the wait expires, ctx ends or the client closes. It leaves through
-// acceptResult if it has received a result, and through stopWaiting if it gives up.
+// awaitResult waits for the attempt's result, until the wait expires, ctx ends or the client closes.
 func (s *session) awaitResult(ctx context.Context, owner uint64, attempt *attempt) (grant, error) {
 	c := s.backend
 	// isRepeated is true if the next attempt takes over shortly before this one's wait expires. That needs a claim.

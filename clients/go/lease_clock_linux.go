@@ -1,8 +1,8 @@
 package ticketing
 
 // This file reads, on Linux, the two clocks that leases are counted on (lease_clock.go). The boot clock continues while
-// the machine sleeps, and no time daemon changes the speed of the raw one. Package time offers neither, so it makes the
-// system call itself.
+// the machine sleeps, and no time daemon changes the speed of the raw one. Package time offers neither, so readClock
+// makes the system call itself.
 
 import (
 	"syscall"

@@ -59,8 +59,8 @@ func (o OnceOptions) localName(now time.Time) runName {
 		name.early = start.Sub(now)
 	}
 	name.id = strconv.FormatInt(period, 10)
-	// An At in the wrong unit, such as milliseconds read as seconds, lies beyond the year 9999. It is sent as the
-	// largest time, so that the cluster reports it.
+	// An At in the wrong unit can lie beyond the year 9999, as when milliseconds are read as seconds. It is then sent
+	// as the largest time, so that the cluster reports it.
 	tick := capTime(period * seconds)
 	name.ticks = tickAttributes(tick, capTime(tick+seconds), capTime(tick+2*seconds))
 	return name

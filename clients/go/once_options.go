@@ -64,7 +64,7 @@ func (o OnceOptions) lockOptions(key string) (Options, error) {
 	lock := Options{Lease: o.Lease, Label: o.Label, Renew: true, MaxHold: o.MaxHold, WorkBudget: o.WorkBudget, Retry: true}
 	switch {
 	case len(without([]bool{o.Schedule != "", o.Per != 0, o.ID != ""}, false)) != 1 || o.Per < 0 || o.Per%time.Second != 0:
-		// Exactly one of the three must be set: without drops the false values, and len counts the rest.
+		// The first test counts how many of Schedule, Per and ID are set. That must be exactly one.
 		return lock, invalid("Once needs one of Schedule, Per in whole seconds, and ID")
 	case o.Per > stickyLeaseMax:
 		return lock, invalid("Per must be at most 366 days, because a longer period would outlast its record and run twice")

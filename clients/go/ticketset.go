@@ -182,7 +182,8 @@ func (s *holdingSet) Done() <-chan struct{} { return s.lost }
 func (s *holdingSet) Err() error { return s.firstLoss((*holding).Err) }
 
 // signalled is Err for the library's own checks. The two differ after a pause of the process: Err reports a loss at
-// once if little of a lease is left, and signalled may return nil while a renewal is tried, as Done stays open then.
+// once if the lost signal is overdue. With the default work budget, signalled first lets one renewal be tried, as Done
+// does.
 func (s *holdingSet) signalled() error { return s.firstLoss((*holding).signalled) }
 
 // firstLoss checks each ticket with lossOf, and returns the set's loss or nil. The first loss ends the set, and stops
