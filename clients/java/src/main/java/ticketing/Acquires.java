@@ -196,8 +196,7 @@ final class Acquires {
                 applyEvent(call, event, reason.detail());
             }
         }
-        // Failing one call above can end others that are already in the list, as when they belong to the same lockAll,
-        // or the client is closing.
+        // Failing a call above runs its callbacks at once. If those have ended a call in the list, it must not be sent.
         rerouted.removeIf(call -> !calls.contains(call));
         return rerouted;
     }

@@ -14,8 +14,9 @@ import java.util.function.Consumer;
  *
  * <p>A renewed lock counts as lost one <i>margin</i> before its lease ends, so that the work has time to stop. The
  * margin is the caller's <i>work budget</i>, the time that its work needs to finish a step or to stop, or else a third
- * of the lease. It is at most half the lease. With the default lease of 30 s, the signal comes after 20 s unless a
- * renewal succeeds, and a renewal is due after a third of that, 6.7 s. A lock without automatic renewal has no margin.
+ * of the lease. It is at most half the lease, and half the caller's maximum hold. With the default lease of 30 s, the
+ * signal comes after 20 s unless a renewal succeeds, and a renewal is due after a third of that, 6.7 s. A lock without
+ * automatic renewal has no margin.
  *
  * <p>A <i>maximum hold</i>, set by the caller or by the server for the client's identity, limits the lock however often
  * it is renewed.

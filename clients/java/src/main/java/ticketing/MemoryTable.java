@@ -124,8 +124,8 @@ final class MemoryTable extends Backend {
                 || call.isLasting() && failures.peek() == TicketingException.Reason.BUSY) {
             failures.remove();
         }
-        // A full queue refuses a call that would wait in it, and has no retry option. An immediate try never waits, and
-        // a call with retry would try again until it fits.
+        // A full queue refuses a call, with two exceptions. An immediate try never waits in the queue, and a call with
+        // the retry option would try again until it fits.
         boolean isFull = stateOf(call.key).waiters.size() >= WAITERS_MAX && !request.isImmediate() && !call.isLasting();
         if (!failures.isEmpty() || isFull) {
             TicketingException.Reason reason = failures.isEmpty() ? TicketingException.Reason.BUSY : failures.remove();

@@ -201,8 +201,8 @@ final class RunCall {
             if (isRefused && wasInterrupted(interrupts)) throw interrupted();
             // Closing the client fails the work's own calls, so its error may only mean that it was cut short.
             boolean isClosing = closed.getCount() == 0 && !isRefused;
-            // True if the work was stopped from outside, by a close, an interrupt, a cancellation or a lost lock. That
-            // is not a failure of the job, so no outcome is recorded.
+            // True if the work may have been stopped from outside, by a close, an interrupt, a cancellation or a lost
+            // lock. Its error then does not show that the job has failed, so no outcome is recorded.
             boolean isStopped = isClosing || failure instanceof InterruptedException || failure instanceof CancellationException
                     || wasInterrupted(interrupts) || ticket.lease.isLost();
             if (isStopped) throw failure;

@@ -22,8 +22,8 @@ import java.util.stream.Stream;
  */
 final class SentQueries {
     /**
-     * A renewed ticket watches its own key, but can do without that. Its poll is refused while this many are in flight,
-     * which leaves most of the server's limit of 1,024 per session to the program's own watches.
+     * The ticket of a renewed exclusive lock watches its own key, but can do without that. Its poll is refused while
+     * this many polls are in flight, which leaves most of the server's 1,024 per session to the program's own watches.
      */
     static final int TICKET_WATCHES_MAX = 256;
 

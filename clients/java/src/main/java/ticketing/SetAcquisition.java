@@ -12,8 +12,9 @@ import java.util.List;
  * earlier ones while it waits. All callers use the same order, so they cannot deadlock. If an acquire fails or an
  * earlier key is lost, it releases all that it holds.
  *
- * <p>The caller's <i>work budget</i> is the time that its work needs. Every key must have that much of its lease left
- * when the set is returned. A renewed key also counts as lost up to one budget before its lease ends.
+ * <p>The caller may give a <i>work budget</i>, the time that its work needs to finish a step or to stop. Every key must
+ * then have that much of its lease left when the set is returned. The budget also decides how long before the end of
+ * its lease a renewed key counts as lost: see {@link Lease}.
  *
  * <p>The constructor needs the backend's lock.
  */
@@ -97,8 +98,8 @@ final class SetAcquisition extends Pending<TicketSet> {
     }
 
     private void deliver(TicketSet set) {
-        // A lock that reaches its maximum hold still leaves the work one full budget. The work starts only now, so that
-        // budget counts from here for the earlier keys too.
+        // Near a maximum hold, the lost signal waits until the work has had one full budget, unless the hold ends
+        // first. The work starts only now, so that budget counts from here for the earlier keys too.
         held.forEach(ticket -> ticket.lease.startFirstBudget(options));
         answer.complete(set);
     }
