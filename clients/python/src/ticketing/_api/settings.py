@@ -177,8 +177,8 @@ def _default_context(path: str) -> ssl.SSLContext:
     content = Path(path).read_bytes() if os.path.isfile(path) else b""
     text = inputs.decode(content) or ""
     pem = text.encode("ascii", errors="ignore").decode()
-    # Pass text if decoding has changed more than the line ends, as with UTF-16 or a byte order mark. Never pass empty
-    # text, which would make the context trust the system's authorities.
+    # Pass text if decoding did more than turn CRLF into LF, as with UTF-16, a byte order mark or other line ends. Never
+    # pass empty text, which would make the context trust the system's authorities.
     if pem and text.encode() != content.replace(b"\r\n", b"\n"):
         with contextlib.suppress(ssl.SSLError):
             return ssl.create_default_context(cadata=pem)

@@ -5,8 +5,9 @@ creates it as a :class:`Ticket`, a :class:`TicketSet` or a :class:`Leadership`. 
 hold starts their renewals, and releases them together.
 
 A renewed lock counts as lost one *margin* before its lease ends, so that the work has time to stop. That is the *lost
-signal*. After a stall of the process, a grant may *hold back* its signal while a renewal is tried. But when the work
-*checks*, through ``loss`` or ``remaining`` here, it does not wait for that renewal: ``is_check`` marks those calls.
+signal*. After a stall of the process, a grant may *hold back* its signal while a renewal is tried. If the work *checks*
+meanwhile, through this file's ``loss`` or ``remaining``, the lock is lost at once: ``is_check`` marks those calls. The
+blocking client's checks wait for the renewal first.
 
 Whichever comes first, the loss or the release, decides what the caller is told. A lease that expires after the release
 has begun is no loss, because the work had already ended.
@@ -248,8 +249,8 @@ class Hold:
             grant.start_work(request.work_budget, margin, request.max_hold)
             if self._binding.standby is not None:
                 self._binding.standby.add(grant, self._wants_renewal)
-        # Set up the renewals now if the first is due within a second, or if the caller asked for renewal itself. Only a
-        # block that renews by default has a `plain_budget`.
+        # Only a block that renews by default has a `plain_budget`. Any other hold gets its renewals now, and so does
+        # such a block if its first renewal is due within a second.
         is_due_soon = (request.lease_s - margin) * RENEW_AFTER <= WATCH_AFTER
         if request.plain_budget is None or is_due_soon:
             self._schedule_renewals(watch_after=WATCH_AFTER)

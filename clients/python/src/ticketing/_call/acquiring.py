@@ -56,7 +56,7 @@ async def _acquire_keys(kind: type[AnyHold], binding: Binding, keys: list[bytes]
                 # request for renewal cannot fall back to an unrenewed lease, so it fails at once on a server that is
                 # too old to renew.
                 each = request if key == keys[-1] else request._replace(renew=True, plain_budget=None)
-                # This only adds a warning and a hint if the client itself already holds the key.
+                # If this client already holds the key, `waiting` logs a long wait, and adds a hint to a timeout.
                 with binding.holdings.waiting(key, request):
                     call = _acquire_next(binding, grants, key, each) if grants else source.acquire(key, each)
                     grant = await call
@@ -130,8 +130,8 @@ async def _acquire_next(binding: Binding, grants: list[Grant], key: bytes, reque
     try:
         await asyncio.wait([acquiring, lost], return_when=asyncio.FIRST_COMPLETED)
         loss = earlier.loss
-        # Only the caller's own `max_hold` makes the call start over. Without one, the limit was the one that the server
-        # sets for the client's identity, and that counts as an ordinary loss.
+        # The call starts over only if the caller has set a `max_hold`. Without one, the limit was the one that the
+        # server sets for the client's identity, and that counts as an ordinary loss.
         if loss is Loss.MAX_HOLD and request.max_hold < math.inf:
             raise _HeldTooLong(key)
         if loss is not None:

@@ -91,8 +91,8 @@ def _raise_if_failed(futures: list[Any], excused: set[Any], refusal: str | None)
 
 def _cancelled_by_function(value: object, futures: list[Any]) -> set[Any]:
     """Returns the futures that the function itself has cancelled, such as the losers of a race. They do not fail a job.
-    Call this before waiting, when any cancellation counts as the function's. A result that is a single future is never
-    excused."""
+    Every cancellation so far counts as the function's, so call this before waiting for the futures. If the result is a
+    single future, and not a collection, the set is empty."""
     return set(filter(_is_cancelling, futures)) if type(value) in _COLLECTIONS else set()
 
 

@@ -78,8 +78,8 @@ def _behind(grants: list[weakref.ref[Grant]], request: Request) -> Iterator[None
     def warn() -> None:
         grant = oldest()
         # A `limit` is the maximum number of holders: 1 if exclusive, HOLDERS_MAX if shared, and otherwise a number of
-        # permits. The stricter one decides. A wait for a permit gets no warning, because one task often takes permits
-        # for its workers, and then waits until one of them is done.
+        # permits. There is no warning if the smaller of the two limits is such a number, because one task often takes
+        # permits for its workers, and then waits until one of them is done.
         if grant and not grant.has_warned and min(grant.limit, request.limit) in (1, wire.HOLDERS_MAX):
             grant.has_warned = True
             text = "waited %g s for %r, which this client holds itself. %s, it cannot succeed, because %s"

@@ -13,8 +13,9 @@ request, which differ in when they may be repeated:
 Cleanups and queries are safe to repeat, so they go to whichever node leads until one replies.
 
 An old server, of protocol *level 1*, stores no claims and serves no queries. ``claim.is_stored`` is False for its
-grants. An error is *definitive* if the request surely had no lasting effect. A request that is routed with
-``outlasts_rotation`` keeps waiting after a refused auth token or certificate, which an operator may be replacing.
+grants. An error is *definitive* if the request surely had no lasting effect. Once a node has accepted the client, a
+request that is routed with ``outlasts_rotation`` keeps waiting after a refused auth token or certificate, which an
+operator may be replacing.
 """
 
 from __future__ import annotations
@@ -258,9 +259,9 @@ class Remote:
             if answer is ReleaseAnswer.RELEASED:
                 return ReleaseOutcome.RELEASED
             if answer is ReleaseAnswer.NOT_CURRENT:
-                # The grant had already ended. That proves no loss, and is reported as OVER, if an earlier try may have
-                # ended it, or if its lease has expired by now: an outage may have delayed this release until long after
-                # the work had ended.
+                # The grant had already ended. In two cases that need not mean a loss, and the outcome is OVER: an
+                # earlier try may have ended it, or its lease has expired by now. An outage may have delayed this
+                # release until long after the work had ended.
                 is_late = grant is not None and grant.has_expired()
                 return ReleaseOutcome.OVER if was_sent or is_late else ReleaseOutcome.NOT_CURRENT
             was_sent |= answer is ReleaseAnswer.UNANSWERED
@@ -350,8 +351,8 @@ class Remote:
             timer.cancel()
 
     async def poll(self, key: bytes, version: int, wait_s: int, deadline: float, patience: float = math.inf) -> State:
-        # Only a watch polls without a deadline. The server holds its reply for up to `wait_s` while the holders have
-        # this version. No holders have version 0, so that reply is due at once.
+        # Only a watch polls without a deadline. The server delays its reply for up to `wait_s` while the list of
+        # holders has this version. No list has version 0, so that reply is due at once.
         is_watch, due = deadline == math.inf, wait_s if version else 0
 
         def send(session: Session) -> Answer:

@@ -490,7 +490,7 @@ class Connections:
             self._supersede(former)
         named = self._routes.leader()
         if former is not None and named is not None and named not in (former, session):
-            # The leader has changed on the word of a third node, whose news may be old. Check on that in a second.
+            # The news of this leader came from another node, and may be old. Check on that in a second.
             self._loop.call_later(HEARSAY_TIMEOUT, self._check_former_leader, named, named.replies, former)
 
     def _check_former_leader(self, named: Session, replies: int, former: Session) -> None:

@@ -20,7 +20,7 @@ A configured address may be an *alias* of a node that announces another name, so
 each other. Suppose that the client lists a, b and c, which all announce the leader X. Then X goes silent, and b
 announces Y. The client cannot tell which of its connections leads to X. So, unless X and Y are both configured, it
 marks a and c, which still name X, as *outdated*. They are not chosen, their announcements do not count, and their
-requests move. One of them may lead to X, where a request would hang. The other may lead to Y, which refuses requests
+requests move. One of them may go to X, where a request would hang. The other may go to Y, which refuses requests
 until it can serve, and a refusal would end that connection.
 
 The first announcement on a connection outdates nothing, because it may be old news. A connection stops being outdated

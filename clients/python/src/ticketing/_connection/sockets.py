@@ -97,12 +97,12 @@ def _drop_inherited() -> None:
     The child's copy of a socket would keep the parent's session open after the parent has gone. The descriptors are
     replaced and not closed, because socket objects still have their numbers, and could touch a file that reuses one."""
     for connection, (file, loop) in list(_SOCKETS.items()):
-        # Skip the sockets of a loop that is still running in this child, as after a fork inside a coroutine. That loop
-        # could not unregister a replaced socket, and would spin on its EOF.
+        # Skip the sockets of the parent's loop if this child is running that loop, as it can be at its first call after
+        # a fork that ran no hooks. The loop could not unregister a replaced socket, and would spin on its EOF.
         if loop == id(asyncio._get_running_loop()):
             continue
-        # After a fork from C, this runs only at the child's first call. By then the child may have closed the
-        # descriptor and reused its number, so check that it is still the same file.
+        # If the fork ran no hooks, as in uWSGI, this runs only at the child's first call. By then the child may have
+        # closed the descriptor and reused its number, so check that it is still the same file.
         with contextlib.suppress(OSError):
             if os.path.samestat(file, os.fstat(connection.fileno())):
                 with open(os.devnull, "rb") as nothing:

@@ -137,7 +137,8 @@ class Grant:
         """Notes that the work begins now, and sets the margin.
 
         However it is renewed, the lease ends after ``max_hold``, unless an earlier maximum hold is still set.
-        ``budget`` is the work budget, of which the first one starts now."""
+        ``budget`` is the work budget. In some cases :meth:`_until_signal` gives the work that long, from now, before
+        the lost signal."""
         now = clock.now()
         if self._max_hold[1] == math.inf:
             self._max_hold = now, max_hold
