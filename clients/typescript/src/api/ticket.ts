@@ -245,9 +245,10 @@ export class Hold {
       // The lock counts as lost one margin before it ends. The margin takes at most half of the lease, which leaves the
       // other half for renewing.
       grant.marginMs = Math.min(budgetMs, grant.leaseMs / 2, maxHoldMs / 2);
-      // Two exceptions delay that loss. The work gets its first `graceMs` despite a maximum hold that is near, and
-      // despite failing renewals too if a block or a job has set its own budget. And a default margin, which the caller
-      // did not set, waits until a renewal has had time to fail.
+      // Two exceptions delay that loss, at most until the lease or the maximum hold ends. First, the margin of a
+      // maximum hold does not apply during the first `graceMs` of the work. Nor does that of the lease, if a block or a
+      // job has set its own budget. Second, a default margin, which the caller did not set, waits until a renewal has
+      // had time to fail.
       grant.grace = { since: time.read(), ms: graceMs };
       grant.hasFullGrace = isScoped && !hasDefaultMargin;
       grant.isMarginSuspended = hasDefaultMargin;

@@ -250,7 +250,8 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
 
   /**
    * Handles an attempt that was just sent. One request can wait for at most 255 s. If the call waits longer
-   * (`outlastsFrame`), the attempt's timer moves from the call's deadline to the end of this request's wait.
+   * (`outlastsFrame`), the attempt's timer moves from the call's deadline to the end of this request's wait, or with a
+   * claim to 5 s before that.
    */
   attemptSent(attempt: AcquireAttempt): void {
     if (!attempt.outlastsFrame) return;
@@ -433,8 +434,8 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
       if (react(attempt.state, event) === "reroute") rerouted.add(this.markUnsent(attempt));
       else failed.push(attempt);
     }
-    // The node may have executed the releases and queries, with two exceptions: it refused the auth token, or it never
-    // led during this connection.
+    // The node may have executed the releases and queries, with two exceptions: it refused the auth token, or it
+    // refused the session as a follower that never led during this connection.
     const mayBeDone = reason.kind !== "auth" && reason.kind !== "not_leading";
     for (const call of this.takeReleases(session, mayBeDone)) rerouted.add(call);
     // These requests are older than those in the queue, so they go first.
@@ -483,8 +484,9 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
   }
 
   /**
-   * Sets the timer by which a watch notices an outage: its poll fails `contact.ms` after the time `from`. Sending the
-   * poll or queueing it again resets the timer. Other queries have no `contact`.
+   * Sets the timer by which a watch notices an outage: its poll fails `contact.ms` after the time `from`. While the
+   * poll is queued, that is the start of its search for a leader. Once it is sent, it is the time at which its reply is
+   * due. Other queries have no `contact`.
    */
   private awaitContact(call: QueryCall, from: number): void {
     if (!call.query.contact) return;
@@ -563,8 +565,8 @@ export class Dispatcher implements SessionEvents, AttemptDispatcher {
     // A release of token 0 only checks for a leader, and its caller wants to know about the failure.
     if (call instanceof ReleaseCall) return call.token !== 0n;
     if (call instanceof AcquireAttempt) return call.request.retries && isDistrust(failure);
-    // Queries that end a lock wait. The others wait only after a refused auth token or certificate (`isDistrust`), and
-    // single polls such as `holders` fail even then (`failsOnDistrust`).
+    // A query that ends a lock keeps waiting. The others do so only after a refused auth token or certificate
+    // (`isDistrust`), and single polls such as `holders` fail even then (`failsOnDistrust`).
     return call.query.isRelease || call.query.isBacklogged || (!call.query.failsOnDistrust && isDistrust(failure));
   }
 

@@ -33,8 +33,8 @@ import { type OnceOptions, type RunRecord, fitLabel, withRunName, planRun } from
 const FINISH_GRACE_MS = 5000;
 
 /**
- * A waiting call's pause between two checks for a leader, and the limit of each. So an outage is logged within 5 + 25 =
- * 30 s.
+ * A waiting call's pause between two checks for a leader, and the limit of each. An outage is logged within the
+ * sum of the two, 30 s.
  */
 const LEADER_CHECK_PAUSE_MS = 5000;
 const LEADER_CHECK_TIMEOUT_MS = 25_000;

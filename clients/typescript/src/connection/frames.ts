@@ -219,8 +219,8 @@ export function commandFrame(owner: bigint, command: Command): Buffer {
 }
 
 /**
- * Returns the frame that asks for the token of a name's grant. A claim whose bytes are all 0xff makes an `s` such a
- * look-up. The server ignores its `seconds`, but refuses 0.
+ * Returns the frame that asks for the token of a name's grant. The token `BY_NAME` and a claim whose bytes are all 0xff
+ * make an `s` such a look-up. The server ignores its `seconds`, but refuses 0.
  */
 export function lookUpFrame(owner: bigint, key: string, name: string): Buffer {
   return commandFrame(owner, { op: "s", key, name, seconds: 1, token: BY_NAME, claim: new Uint8Array(16).fill(0xff) });

@@ -405,8 +405,9 @@ export class Routes<S> {
    */
   private earliestTry({ announced, since, isOutdated }: ConnectedNode<S>, searchingSince: number): number {
     if (isOutdated) return Math.max(this.leaderlessSince ?? since, searchingSince) + LEADER_TIMEOUT_MS;
-    // A leader is worth waiting for if its address is configured, or was connected until it failed (`awaitsNews`). Any
-    // other address may be unreachable from here, and only another name of a configured node.
+    // A leader is worth waiting for if its address is configured. It also is if the connection to it has ended
+    // (`awaitsNews`): an election is then likely, and this node may have gone silent long ago. Any other address may be
+    // unreachable from here, and only another name of a configured node.
     const namesReachable =
       typeof announced === "object" && (announced.awaitsNews || this.isConfigured(announced.leader));
     // Try the node soon in two cases. It has announced nothing and there is no sign of a cluster, so it may be a single

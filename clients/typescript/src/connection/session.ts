@@ -218,8 +218,8 @@ export class Session {
 
   /**
    * Like `checkLeader`, but a reply also counts as the node's announcement that it leads, so the client moves here. It
-   * is for a node that may lead although the client sends its requests elsewhere. While a release is in flight, it asks
-   * nothing.
+   * is for a node that may lead although the client sends its requests elsewhere. A follower refuses the session
+   * instead, and names the leader if it knows one. While a release is in flight, this asks nothing.
    */
   askIfLeading(): void {
     this.isAskedIfLeading ||= this.releases.size === 0;
@@ -338,8 +338,8 @@ export class Session {
       claim.attemptNumber += 1;
       claim.openAttempts += 1;
       frame = claimedFrame(wait, owner, claim.secret, claim.attemptNumber, request);
-      // The holders of a shared lock are numbered. A grant has that number, its slot, only if the request asks for
-      // details.
+      // Each holder of a shared lock or a permit has a number, its slot. The grant reports it only if the request asks
+      // for details.
       if (request.limit > 1) frame = withAttributes(frame, DETAILS);
     }
     this.events.attemptSent(attempt);
