@@ -2,8 +2,6 @@
 
 use std::future::pending;
 
-use tokio::time::sleep;
-
 use super::level4::*;
 use super::*;
 
@@ -12,7 +10,7 @@ use super::*;
 async fn work_keeps_its_keys_whatever_its_lease() {
     let client = crate::testing::Server::new().client().unwrap();
     let work = async || {
-        sleep(ms(100_000)).await;
+        tokio::time::sleep(ms(100_000)).await;
         assert_error!(client.try_lock("k", ms(0)).await, Err(Error::Timeout));
     };
     let one = client.with_lock("k", ms(10_000), async |_| work().await);
