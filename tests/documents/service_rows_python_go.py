@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness import FolderTest, require, said
-from payment_replicas import build_go, create_database, python_service
+from payment_replicas import build_go, create_database
 from service_cell import Cell, Job, Leader, Service
 from service_examples import TREE, Example
 from service_faults import (
@@ -92,19 +92,22 @@ app.worker_main(["worker", "--concurrency=1", "--without-mingle", "--without-gos
 """
 
 
-def build_python(code: str, folder: Path) -> list[str]:
+def build_python(code: str, folder: Path, modules: str = "asyncio") -> list[str]:
+    """Compiles the modules once. The tools are installed without bytecode, which would cost each replica seconds."""
+    python = ["env", f"PYTHONPATH={TREE}/clients/python/src", f"PYTHONPYCACHEPREFIX={folder}", sys.executable, "-u"]
+    said(*python, "-c", f"import ticketing.blocking, {modules}", env={})
     (folder / "example.py").write_text(PYTHON_STEP + code)
-    return ["env", f"PYTHONPATH={TREE}/clients/python/src", sys.executable, "-Bu", str(folder / "example.py")]
+    return [*python, str(folder / "example.py")]
 
 
 def build_python_payments(code: str, folder: Path) -> list[str]:
-    python_service()
-    return [*build_python(code, folder), "{port}"]
+    require("psycopg or APScheduler", importlib.util.find_spec("psycopg") and importlib.util.find_spec("apscheduler"))
+    return [*build_python(code, folder, "psycopg, apscheduler.schedulers.background, http.server"), "{port}"]
 
 
 def build_celery(code: str, folder: Path) -> list[str]:
     require("Celery", importlib.util.find_spec("celery"))
-    return build_python(code + CELERY_MAIN, folder)
+    return build_python(code + CELERY_MAIN, folder, "celery.bin.celery, celery.apps.worker, celery.worker.consumer")
 
 
 def build_go_example(code: str, folder: Path) -> list[str]:
