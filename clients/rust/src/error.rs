@@ -67,7 +67,7 @@ pub enum Error {
     /// The request may have reached a server, and its outcome is unknown. An acquire may have been
     /// granted: it is withdrawn in the background, or else its lease ends it. A release or a
     /// renewal may have been done. With [`retry`](crate::Acquire::retry), an acquire ends like this
-    /// only if no later attempt gets a definitive reply.
+    /// only if no later attempt makes the outcome certain.
     #[error(
         "{UNKNOWN} (the request may have reached a server, but no reply came, or this client was \
          closed while the call was waiting)"
@@ -412,7 +412,8 @@ pub(crate) enum DisconnectReason {
     /// time. A request that was sent may have been executed.
     #[default]
     Lost,
-    /// The connection is still open, but a probe got no reply. Otherwise it is like [`Self::Lost`].
+    /// The connection is still open, but the server did not reply to a liveness probe. Otherwise it
+    /// is like [`Self::Lost`].
     Dead,
     /// The server refused the whole session: it granted no request that is unanswered, and never
     /// will. A release may have been done.

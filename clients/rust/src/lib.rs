@@ -101,9 +101,9 @@
 // This is what is special in Rust:
 //
 // - Tasks. The client spawns tasks in the tokio runtime in which it is built: one for each address,
-//   one for the dispatcher, one for each ticket that renews, and one for the finish of a run. A
-//   call runs in its caller's own task, which may be in another runtime or in none. `blocking`
-//   wraps all this in a runtime with one worker thread.
+//   configured or followed, one for the dispatcher, one for each ticket that renews, and one for
+//   the finish of a run. A call runs in its caller's own task, which may be in another runtime or
+//   in none. `blocking` wraps all this in a runtime with one worker thread.
 // - Shared state. A session's requests belong to its task alone, and the dispatcher sends it
 //   messages. One mutex guards the routes and the dispatcher's queue, one each call's claim, and
 //   one each ticket's lease. No mutex is held across an await.

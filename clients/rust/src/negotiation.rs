@@ -1,6 +1,7 @@
 //! The protocol level of one connection's server, and its effect on a call. The client speaks
 //! levels 1 and 4, and treats any offer below 4 as level 1. A session asks for the level with a
-//! *hello*, and holds its calls until the reply.
+//! *hello*, and holds its calls until the reply. Only a release without a claim, which is the same
+//! at every level, is sent at once.
 //!
 //! Handles: a call that fails as unsupported although the leader supports it. Any node replies to a
 //! hello, and a follower that lags may still offer a lower level. So a call that needs more than

@@ -83,15 +83,16 @@ pub(super) struct LockRequest {
     /// The maximum number of holders that the key may have: 1 for an exclusive lock.
     permits: usize,
     is_urgent: bool,
-    /// True if even the first attempt reports a wait without a time limit.
+    /// True if a wait without a time limit is marked as such from its first attempt, so that
+    /// `inspect` lists it that way at once.
     announces_wait: bool,
     /// See [`Self::renewal`].
     renewal: Renewal,
     max_hold: Option<Duration>,
     /// `None` if the time of the lost signal follows from the budget.
     pub(super) loss_policy: Option<LossPolicy>,
-    /// True for the closure of `run`, and for a job with a budget. A failed renewal then brings no
-    /// lost signal until the work has had one full budget.
+    /// True for the closure of `run`, and for a job with a budget. A renewal that gets no reply
+    /// then brings no lost signal until the work has had one full budget, or the lease has expired.
     pub(super) keeps_budget: bool,
 }
 
@@ -528,8 +529,8 @@ impl LockRequest {
                 self.keep_renewed(&mut ticket, &checked);
             }
             tickets.push(ticket);
-            // The next request's wait is rounded up to seconds, so the server's timeout comes after
-            // the call's deadline. Await it, or the outcome would be indeterminate.
+            // The next request's wait is rounded up to seconds, so the server's timeout can come
+            // after the call's deadline. Await it, or the outcome would be indeterminate.
             checked.await_answer = !checked.immediate;
         }
         for ticket in &mut tickets {
@@ -542,8 +543,8 @@ impl LockRequest {
         Ok(TicketSet::new(tickets))
     }
 
-    /// Acquires one key. Warns if the caller already holds it, and adds the likely causes to an
-    /// error.
+    /// Acquires one key. Warns if the caller's own grants would make it wait, and adds the likely
+    /// causes to an error.
     pub(super) async fn grant(
         &self,
         key: &Key,

@@ -18,7 +18,8 @@
 //! [`FINISH_GRACE`].
 //!
 //! Handles: work that fails because a shutdown has closed its client, and that a standby would then
-//! skip as done. Such a run gets no record, and its key is released.
+//! skip as done. Such a run sends no finish, and its key is released. It has a record only if a
+//! begin wrote one.
 //!
 //! Handles: work that would begin before its tick or period, and so read yesterday's date. An early
 //! call sleeps, and continues as if it had been made on time.
@@ -152,8 +153,9 @@ impl Client {
         };
         let done = {
             let mut work = pin!(work(&ticket));
-            // After a stall the lease may be in doubt. The work is not polled until a renewal has
-            // decided that. The renewal wakes `lost`, and so this whole future.
+            // After a stall the lease may be *in doubt*: so little is left that it counts as lost
+            // unless a renewal succeeds soon. The work is not polled until that is decided. The
+            // renewal wakes `lost`, and so this whole future.
             let step = poll_fn(|context| match ticket.held.is_in_doubt() {
                 true => Poll::Pending,
                 false => work.as_mut().poll(context),
@@ -338,8 +340,8 @@ impl Ticket {
         (!self.retire()).then_some(()).ok_or(Error::LockLost)
     }
 
-    /// Sends the finish, which writes the record and releases the lock. It gives up early if the
-    /// client has been closed for [`FINISH_TIMEOUT_MIN`].
+    /// Sends the finish, which writes the record and releases the lock. Once the client is closing,
+    /// it tries for at most another [`FINISH_TIMEOUT_MIN`].
     async fn send_record(mut self, outcome: &str, attributes: Attributes) -> Result<(), Error> {
         let answer = tokio::select! {
             biased;
@@ -375,8 +377,8 @@ impl Ticket {
     }
 
     /// Sends a finish that reports a failure, and leaves the run to the next caller. Falls back to
-    /// a plain release if the lock was lost, or if the finish fails for another reason than an
-    /// outage.
+    /// a plain release if the lock was lost and `attributes` give no reason, or if the finish fails
+    /// for another reason than an outage.
     async fn fail(
         mut self,
         outcome: &str,

@@ -60,7 +60,8 @@ impl Drop for UnrecordedWarning {
     }
 }
 
-/// Warns that a run's record shows only its start, so that other callers skip the run.
+/// Warns that a run's record shows only its start. Other callers then skip the run, unless its
+/// limit allows another attempt.
 fn left_as_started(key: &RunKey) {
     let (record, hint) = (key.record(), forget_hint(key));
     logging::warn!(%record, "a run ended, and stays recorded as started; {hint}");

@@ -82,7 +82,7 @@ impl Client {
         let mut acquire = Acquire::new(self.0.clone(), keys, Duration::ZERO);
         acquire.request.holder = Some(holder.to_owned());
         // The first request, by name, uses part of a second. The server's wait is rounded up to
-        // seconds, so its timeout comes after the call's deadline, and must be awaited.
+        // seconds, so its timeout can come after the call's deadline, and must be awaited.
         acquire.lease(lease).retry().await_answer()
     }
 

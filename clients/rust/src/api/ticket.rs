@@ -147,7 +147,8 @@ impl Ticket {
 
     /// Stops using and renewing the lease. Returns whether it was lost before.
     pub(super) fn retire(&mut self) -> bool {
-        // In this order, because the end of the renewals would apply a default notice.
+        // Retire first. Stopping the renewals lets a default notice apply (see `lease::held`),
+        // which could report a loss that had not happened while the ticket was in use.
         let was_lost = self.held.retire();
         self.renewer = None;
         // Without a claim, a late release could end the next holder's grant: a server that has

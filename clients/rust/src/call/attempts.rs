@@ -113,7 +113,7 @@ impl CheckedAcquire {
 
     /// Returns the latest time at which the caller accepts a grant for an attempt that waits until
     /// `deadline`. That is later than `deadline` if the caller has asked to await the server's
-    /// reply, or if the call's own wait lasts longer anyway.
+    /// reply, or if the call's own wait lasts longer than this attempt's.
     fn grant_deadline(&self, deadline: Instant) -> Instant {
         if self.await_answer || deadline < self.deadline {
             deadline + ROUNDING_MAX
@@ -123,7 +123,8 @@ impl CheckedAcquire {
     }
 }
 
-/// A call in progress. Unless it ends with a ticket, dropping it withdraws any open attempt.
+/// A call in progress. Unless it ends with a ticket, dropping it withdraws any *open* attempt: one
+/// that was sent with the claim, and may hold the key or wait for it.
 struct Attempts<'a, C> {
     request: &'a CheckedAcquire,
     carrier: &'a C,
@@ -171,7 +172,9 @@ impl<C: Carrier> Attempts<'_, C> {
     /// `deadline` is the attempt's own, which may be earlier than the call's.
     fn classify(&self, error: Error, deadline: Instant) -> (AttemptEnd, AcquireError) {
         let (refusal, is_claimed) = (self.claim.take_refusal(), self.claim.was_sent(self.number));
-        // If the attempt waited for new credentials until its deadline, they may still arrive.
+        // With retries, a refused auth token or certificate makes the attempt wait for new
+        // credentials. If that lasted until its deadline, they may still arrive in time for the
+        // next attempt.
         let is_transient = error.is_temporary()
             || matches!(error, Error::Auth | Error::Protocol) && Instant::now() >= deadline;
         let has_busy_cause = refusal.and_then(BusyCause::of).is_some();
@@ -186,7 +189,8 @@ impl<C: Carrier> Attempts<'_, C> {
             _ if is_transient && deadline < self.request.deadline => AttemptEnd::FrameExpired,
             _ => AttemptEnd::Failed,
         };
-        // If the leader replied, nothing kept the call from reaching it.
+        // An obstacle is what keeps calls from reaching the leader, so it cannot explain an error
+        // that the leader replied with.
         let is_from_leader = matches!(error, Error::Timeout | Error::Busy | Error::Forbidden);
         let mut failure = AcquireError::new(error, refusal);
         if !is_from_leader {
@@ -198,8 +202,9 @@ impl<C: Carrier> Attempts<'_, C> {
     /// Returns the error of the whole call, given that of its last attempt. It becomes
     /// `Indeterminate` if an earlier attempt may hold the key.
     fn final_error(&self, state: RetryState, mut failure: AcquireError) -> AcquireError {
-        // A timeout proves that no earlier attempt holds the key: the last attempt would have
-        // replaced that grant instead of waiting.
+        // A timeout proves that no earlier attempt under the claim holds the key: the last attempt
+        // would have replaced that grant instead of waiting. It proves nothing about a lost attempt
+        // without the claim, so `InDoubt` below ignores it.
         let is_definitive = matches!(failure.error, Error::Timeout)
             || failure.refusal == Some(Cause::Forbidden)
             || !self.claim.has_open_attempt();

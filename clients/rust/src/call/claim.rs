@@ -179,8 +179,9 @@ impl CallClaim {
     }
 
     /// Handles the grant of an attempt that no caller waits for. While the call is in progress, a
-    /// newer attempt replaces that grant or the final withdrawal ends it. Afterwards the claim is
-    /// withdrawn again, because the first withdrawal may have overtaken the attempt.
+    /// newer attempt replaces that grant or the final withdrawal ends it. If the call has ended
+    /// without a ticket, the claim is withdrawn again, because the first withdrawal may have
+    /// overtaken the attempt.
     pub(crate) fn discard_grant(&self) {
         let has_ended = self.state().phase == ClaimPhase::Ended;
         if has_ended {

@@ -6,7 +6,8 @@
 //! cancellations and the end of the session. The session's `PendingRequests` handles the replies.
 //!
 //! An attempt is *abandoned* when its caller stops waiting. It stays here until its reply arrives,
-//! because that may be a grant which has to be released.
+//! because that may be a grant which has to be released. An attempt is *open* while it may hold the
+//! key or wait for it under its *claim*, the secret that all attempts of a call share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -70,8 +71,9 @@ impl PendingAcquire {
     /// Returns how long after its deadline the caller waits for a refusal that may be in transit.
     fn patience(&self, round_trip: Duration) -> Duration {
         match &self.caller {
-            // This caller has asked for the server's reply. A round trip that was measured earlier
-            // is too short if the machine is busy now.
+            // With `await_answer`, the call is meant to end with the server's reply, so it gets the
+            // maximum. A round trip that was measured earlier is too short if the machine is busy
+            // now.
             AcquireCaller::Waiting(call) if call.await_answer => ROUND_TRIP_MAX,
             _ => round_trip.min(ROUND_TRIP_MAX),
         }

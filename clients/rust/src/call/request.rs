@@ -25,7 +25,8 @@ use crate::clock::{ClockReading, LeaseValidity};
 pub(crate) const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time for which a session waits for the reply to an abandoned request, before it closes the
-/// connection.
+/// connection. While other calls use the session, it waits until this long after the request's own
+/// wait.
 pub(crate) const LATE_ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A call that is ready to be passed to a session.
@@ -281,6 +282,7 @@ impl RepeatableCall {
     }
 
     /// Returns whether the call continues while a closed client works only for its running jobs.
+    /// That is true of those jobs' renewals and finishes, and of every withdrawal.
     pub(crate) fn outlasts_close(&self, limits: &CallLimits) -> bool {
         limits.is_for_job(&self.permit) || matches!(self.request, Repeatable::Withdraw { .. })
     }

@@ -11,9 +11,9 @@
 //!
 //! Handles: a holder that learns of the loss when the next holder has already begun. The
 //! [notice](LossPolicy::Notice) is its time to stop. Reaching a maximum hold is no failure, so that
-//! signal also waits until the holder has had one work budget. So does the signal for failed
-//! renewals in a *block*, the closure of `run`, whose caller has declared that the work may take
-//! that long.
+//! signal also waits until the holder has had one work budget. So does the signal for unanswered
+//! renewals in a *block* (the closure of `run`) or in a job with a stated budget, whose caller has
+//! declared that the work may take that long. No signal waits past the deadline.
 //!
 //! Handles: a healthy holder that stalls, and loses a lock that it could still renew. A job or an
 //! election without a stated work budget has a *default notice*, which is meant for an outage. So
@@ -45,7 +45,8 @@ use crate::logging;
 /// but the lease's clock does not.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The ticks for which a renewal must have been due before a default notice applies.
+/// The ticks for which a renewal must have been due before a default notice applies. A *tick* is a
+/// timer of the renewal task, of at most a tenth of the time between renewals.
 pub(super) const TRY_TICKS: u32 = 5;
 
 /// The reason why a lock is no longer held.
@@ -118,7 +119,7 @@ struct LeaseState {
     policy: LossPolicy,
     /// One work budget, counted from when the caller got the ticket.
     budget: Option<LeaseValidity>,
-    /// True if no failed renewal may cut that budget short.
+    /// True if the lost signal waits for that budget even when renewals get no reply.
     keeps_budget: bool,
     /// The ticks for which the next renewal has been due.
     tried_ticks: u32,
@@ -307,8 +308,9 @@ impl HeldLease {
         });
     }
 
-    /// Sets the policy of a holder whose work `budget` begins now. With `keeps_budget`, a failed
-    /// renewal does not bring the lost signal within that budget.
+    /// Sets the policy of a holder whose work `budget` begins now. With `keeps_budget`, a renewal
+    /// that gets no reply does not bring the lost signal before that budget or the lease ends. A
+    /// refusal still brings it at once.
     pub(crate) fn set_policy(&self, policy: LossPolicy, budget: Duration, keeps_budget: bool) {
         self.change(|state| {
             (state.policy, state.keeps_budget) = (policy, keeps_budget);
@@ -481,8 +483,8 @@ impl HeldLease {
         state.loss = Some(loss);
         if let Some(holding) = state.holding.take() {
             let (key, token) = (&holding.1, self.token);
-            // An obstacle explains the loss only if a renewal has failed. After a pause of this
-            // process, none was tried.
+            // An obstacle, which is what keeps calls from the leader, explains the loss only if a
+            // renewal has failed. After a pause of this process, none was tried.
             let obstacle = self.dispatcher.obstacle();
             let obstacle = obstacle.filter(|_| state.has_unanswered_renewal);
             let obstacle = obstacle.map_or_else(String::new, |obstacle| format!(": {obstacle}"));

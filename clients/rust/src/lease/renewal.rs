@@ -44,7 +44,8 @@ pub(crate) struct RenewableGrant {
 impl RenewableGrant {
     /// Sends one renewal, to whichever node leads, and returns the new lease. `notice` is the part
     /// of the lease that comes after the lost signal. If no renewal succeeds for a third of the
-    /// time until that signal, the session replaces its connection.
+    /// time until that signal, the session replaces its connection. For that, the notice counts as
+    /// at most half of the lease.
     pub(crate) async fn request(
         &self,
         dispatcher: &Dispatcher,
@@ -143,8 +144,9 @@ impl Drop for Renewer {
     }
 }
 
-/// Counts the ticks for which a renewal has been due without success. A default notice applies only
-/// after [`TRY_TICKS`] of them, so a process that wakes from a stall can still renew.
+/// Counts the ticks for which a renewal has been due without success. A default notice (the early
+/// lost signal of a job or election without a stated work budget) applies only after [`TRY_TICKS`]
+/// of them, so a process that wakes from a stall can still renew.
 struct Tries(Arc<HeldLease>);
 
 impl Tries {

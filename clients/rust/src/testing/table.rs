@@ -247,8 +247,8 @@ impl LockTable {
     }
 
     /// Applies the begin or the finish of a run. Returns the label of the run's record. Returns
-    /// `None` if the caller is to do the work, or if a finish leaves no record. `options` are the
-    /// request's attributes, and `details` gets those of the reply.
+    /// `None` if the caller is to do the work, if a peek finds no record, or if a finish leaves
+    /// none. `options` are the request's attributes, and `details` gets those of the reply.
     fn run(
         &mut self,
         run: &Run,
