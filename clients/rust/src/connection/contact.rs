@@ -9,8 +9,8 @@
 //! *alias*, an address other than the one that the cluster announces. Only a reply then shows that
 //! this node leads, and the long poll of a quiet key would get none for 30 s. So while no leader is
 //! known, a poll is sent without its version, and the leader replies at once. That stops with the
-//! connection's first reply, so a watch cannot spin. The poller drops a reply that repeats the last
-//! state.
+//! first reply from the node's lock table, so a watch cannot spin. The poller drops a reply that
+//! repeats the last state.
 
 use std::future::pending;
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl Contact {
     /// Records whether there is contact. If that is a change, logs it and calls the listener.
     pub(super) fn set(&mut self, has_contact: bool, key: &Key) {
         self.leaderless_since = None;
-        // The two flags are opposites, so they differ when nothing has changed.
+        // Nothing has changed: contact is still there, or is still lost.
         if self.is_lost != has_contact {
             return;
         }

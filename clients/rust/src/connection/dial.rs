@@ -132,9 +132,9 @@ impl Dialer {
     }
 
     /// Returns the reason to report for the end of a connection that was dialled with the
-    /// credentials of `generation`. If the server refused them, this reloads them. A refusal of
-    /// credentials that have since been replaced must not fail any call, so it is reported as a
-    /// lost connection.
+    /// credentials of `generation`. If the server refused the auth token, or its certificate failed
+    /// the check, this reloads them. A failure of credentials that have since been replaced must
+    /// not fail any call, so it is reported as a lost connection.
     pub(crate) fn reason_to_report(
         &self,
         reason: &DisconnectReason,

@@ -254,7 +254,8 @@ impl Dispatcher {
         self.dial_leader(leader, address);
     }
 
-    /// Ends the pause before the next dial of a new leader.
+    /// Ends the pause before the next dial of `leader`, if the routes found one worth dialling, and
+    /// wakes the tasks that wait for the routes.
     fn dial_leader(&self, leader: Option<usize>, address: &str) {
         if let Some(leader) = leader {
             logging::debug!(address, "leader");
@@ -291,7 +292,8 @@ impl Dispatcher {
     }
 
     /// Returns the cause as an error, once the client has had no leader for `duration` without a
-    /// break.
+    /// break. It keeps waiting while a node seems to lead under another address than the configured
+    /// one: see [`Routes::has_leader_by_alias`].
     pub(crate) async fn leaderless_for(&self, duration: Duration) -> Error {
         loop {
             self.until_has_leader(false).await;
@@ -380,8 +382,10 @@ impl Dispatcher {
         self.lifecycle.reached(ClientPhase::Closed).await;
     }
 
-    /// The dispatcher's own task. Serves the queue and the backlog while the client is open, and
-    /// then closes the client in steps.
+    /// The dispatcher's own task. While the client is open, it serves the queue and the *backlog*:
+    /// the releases and withdrawals that got no reply in time, and are repeated. Then it closes the
+    /// client: it ends the acquires, waits for the releases, serves any running jobs to their end,
+    /// and ends everything else.
     pub(crate) async fn run(&self) {
         let closing = self.lifecycle.reached(ClientPhase::Closing);
         let backlog = self.backlog.drain(|unanswered, place| {
@@ -406,7 +410,8 @@ impl Dispatcher {
             |call| matches!(call, Call::Acquire(_)),
         );
         self.finish_releases().await;
-        // A run that has begun still needs its renewals and its finish, however long it takes.
+        // A job that has begun still needs its renewals and its finish, however long it takes.
+        // `outlasts_close` selects those requests, and withdrawals.
         if self.lifecycle.has_jobs() {
             self.lifecycle.advance(ClientPhase::FinishingJobs);
             self.end_queued(
@@ -551,8 +556,10 @@ impl Carrier for Dispatcher {
     }
 
     fn submit(&self, mut call: Call) {
-        // Find the phase of closing from which this kind of call is refused, and the owner id that
-        // must be replaced, if any. An attempt of an acquire keeps its own.
+        // Find the phase of closing from which this kind of call is refused. The requests of
+        // running jobs and withdrawals (`outlasts_close`) are accepted for as long as releases. A
+        // repeatable request or a release with a claim also gets a new *owner*, the id that its
+        // reply repeats, because a former session may still get a reply under the old one.
         let (refused_from, owner) = match &mut call {
             Call::Acquire(_) => (ClientPhase::Closing, None),
             Call::Release(release) => (
@@ -709,9 +716,10 @@ impl RoutesAndQueue {
         None
     }
 
-    /// Returns whether `call` stays queued although no address is connected, and one has failed for
-    /// a lasting `reason`, such as a refused auth token. During a rotation, renewals and calls that
-    /// retry wait for the new credentials.
+    /// Returns whether `call` stays queued in spite of a lasting `reason`, such as a refused auth
+    /// token. A refusal of credentials that once worked counts as a *rotation*, and most calls wait
+    /// for the new ones. Those that do not are watches, releases whose caller waits, and acquires
+    /// that are immediate or do not retry.
     fn keeps_waiting(&self, call: &Call, reason: &DisconnectReason) -> bool {
         let is_rotation = self.was_accepted && reason.is_about_credentials();
         match call {
@@ -740,8 +748,8 @@ impl RoutesAndQueue {
     }
 }
 
-/// Releases the lock, and logs why calls cannot reach the leader, unless the reason is the same as
-/// `before`.
+/// Releases the lock, and logs the *obstacle* if it differs from `before`. An obstacle keeps calls
+/// from the leader: refused credentials, or a leader that the client does not dial.
 fn log_new_obstacle(state: MutexGuard<'_, RoutesAndQueue>, before: Option<Obstacle>) {
     let obstacle = state.routes.obstacle();
     drop(state);
@@ -750,8 +758,8 @@ fn log_new_obstacle(state: MutexGuard<'_, RoutesAndQueue>, before: Option<Obstac
     }
 }
 
-/// Fails a call that no session has. An acquire is certainly not granted then, but an earlier try
-/// of another request may have taken effect.
+/// Fails a call that no session has. This attempt of an acquire is certainly not granted then, but
+/// an earlier try of another request may have taken effect.
 fn fail(call: Call, error: Error) {
     match call {
         Call::Acquire(acquire) => acquire.fail(error),

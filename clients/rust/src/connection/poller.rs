@@ -60,8 +60,8 @@ impl KeyPoller {
         }
     }
 
-    /// Returns the holders once they differ from those that it returned last. A user's watch has a
-    /// `contact` to keep up to date.
+    /// Returns the holders once they differ from those that it returned last. A user's watch passes
+    /// its `contact`, which records whether the leader is reachable, and this keeps it up to date.
     pub(crate) async fn next(
         &mut self,
         dispatcher: &Dispatcher,

@@ -2,9 +2,10 @@
 //!
 //! Handles: many clients that reconnect together to a node which has just restarted or changed its
 //! role, and keep it busy. So there is a random pause before each new dial. After a connection that
-//! worked, it is 0 to 100 ms. After a failed dial it is 50 to 100 ms, and it doubles with each
-//! further failure, up to 1.6 to 3.2 s. An announcement that this node leads ends the pause,
-//! because the node can serve now.
+//! worked, and after the client's very first dial, it is 0 to 100 ms. After the next failure it is
+//! 50 to 100 ms, and it doubles with each further one, up to 1.6 to 3.2 s. A connection that ends
+//! within 5 s, without a reply from the lock table, counts as a failure too. An announcement that
+//! this node leads ends the pause, because the node can serve now.
 //!
 //! Handles: a lease that expires during such a pause. While the client holds a grant or has a call
 //! in flight, no pause is longer than [`PAUSE_IN_DEMAND_MAX`], and a new call ends a longer one.
@@ -48,8 +49,9 @@ pub(crate) async fn keep_connected(task: TaskGuard, index: usize) {
     let dispatcher = task.dispatcher();
     let dialer = &dispatcher.settings.dialer;
     let mut failures = 0;
-    // An older follower refuses a hello, which ends the connection. After that, the next session
-    // sends none until a call needs it. Otherwise the client would reconnect in a loop.
+    // A session begins with a *hello*, which asks for the server's protocol level. A follower of
+    // level 1 refuses it, which ends the connection. After that, the next session sends none until
+    // a call needs it. Otherwise the client would reconnect in a loop.
     let mut greets = true;
     loop {
         let address = dispatcher.begin_dial(index);

@@ -84,7 +84,7 @@ struct KnownNode {
     /// True if the node refused a request and has neither announced itself nor served since.
     refused: bool,
     /// True from the choice of the address, or the start of a dial, to the end of that connection.
-    /// Until then a followed address must not be replaced by another.
+    /// While this is set, a followed address must not be replaced by another.
     is_in_use: bool,
 }
 
@@ -206,7 +206,8 @@ impl Routes {
     /// that is not configured may be another name of the same node.
     pub(crate) fn is_other_node(&self, index: usize, address: &str) -> bool {
         let other = self.index_of(address).filter(|other| *other != index);
-        // A followed address is its node's own name.
+        // Two configured addresses count as two nodes, and a followed address is its node's own
+        // name. But a followed `address` may be the name of the configured node at `index`.
         other.is_some_and(|other| other < self.configured || index >= self.configured)
     }
 
@@ -327,8 +328,9 @@ impl Routes {
         self.leader_named(from, address, now)
     }
 
-    /// Handles the leader's address in an announcement or a refusal from the node at `from`.
-    /// Returns the address's index if it is worth dialling now.
+    /// Handles the leader's address in an announcement or a refusal from the node at `from`. The
+    /// node at that address becomes the leader, unless it is unlisted, has refused a request, or
+    /// still names a former leader. Returns the address's index if it is worth dialling now.
     fn leader_named(&mut self, from: usize, address: &str, now: Instant) -> Option<usize> {
         self.is_cluster = true;
         self.announcements += 1;
@@ -346,7 +348,7 @@ impl Routes {
             return known.or_else(|| self.follow(address));
         };
         self.unlisted_leader = None;
-        // Only a node's own announcement cancels its earlier refusal.
+        // An announcement cancels the leader's earlier refusal only if the leader itself made it.
         self.nodes[leader].refused &= leader != from;
         if self.nodes[leader].refused || self.nodes[leader].is_outdated() {
             // Wait until that node announces itself, which it does as soon as it can serve.
@@ -430,8 +432,8 @@ impl Routes {
         self.is_cluster = true;
     }
 
-    /// Records a reply from the lock table of the node at `index`. Unless a connected node counts
-    /// as the leader, further calls go to this node.
+    /// Records a reply from the lock table of the node at `index`. Further calls go to this node,
+    /// unless a connected node counts as the leader, or this one still names a former leader.
     pub(crate) fn served(&mut self, index: usize) {
         self.unlisted_leader = None;
         self.nodes[index].refused = false;
@@ -510,8 +512,9 @@ impl Routes {
         if connected.is_outdated {
             return leaderless_since.max(searching_since) + LEADER_TIMEOUT;
         }
-        // No usable announcement is to be expected from a single server, or from a node that names
-        // the leader by an unlisted address. So these get only the short pause.
+        // The short pause applies where no usable announcement is to be expected: the server may be
+        // a single one, or it names an unlisted leader and no node counts as the leader. Otherwise
+        // an election may be in progress, and gets its time.
         let is_leader_unknown = match connected.announced {
             Announcement::Nothing => !self.is_cluster,
             Announcement::Unlisted => self.leader.is_none(),

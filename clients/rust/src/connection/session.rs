@@ -66,9 +66,10 @@ pub(crate) struct SessionEnd {
 }
 
 /// Serves calls over `connection` until it ends. By then every call has its result, or is back with
-/// the dispatcher. `index` is the node's index in the routes. `generation` is the dialer's
-/// generation of credentials from before the dial. Unless `greets` is set, the hello is sent only
-/// when a call needs the server's level.
+/// the dispatcher. `index` is the node's index in the routes. `generation` is the dialer's count of
+/// changes to the credentials before the dial, which shows whether refused ones have been replaced
+/// since. If `greets` is set, the *hello*, which asks for the server's protocol level, is sent at
+/// once. Otherwise it is sent when a call needs the level.
 pub(crate) async fn run(
     dispatcher: Arc<Dispatcher>,
     index: usize,
@@ -190,11 +191,13 @@ impl Session {
         loop {
             let now = Instant::now();
             self.pending.tick(now)?;
+            // Replace an idle connection that has stayed silent after its keep-alive, if its node
+            // still names a former leader.
             if self.pending.take_unanswered_keep_alive() && self.dispatcher.is_outdated(self.index)
             {
-                // Not `Dead`, which would replace the other idle connections too. Those still work,
-                // and might not be replaceable: the name server may have failed together with the
-                // leader.
+                // Not `Dead`, which could close the other idle connections too. Those still work.
+                // If the name server has failed together with the leader, the client could not dial
+                // them again.
                 return Err(DisconnectReason::Lost);
             }
             self.write(cx, now)?;
@@ -231,7 +234,8 @@ impl Session {
         }
     }
 
-    /// Makes a close reset the connection for as long as it has a frame that must not arrive late.
+    /// Makes a close reset the connection for as long as it has a frame that must not arrive late:
+    /// an acquire or a release by name without a reply.
     fn update_close_mode(&mut self) {
         let resets = self.pending.has_perishable_frames();
         if resets != self.resets_on_close {
@@ -273,7 +277,8 @@ impl Session {
 
     /// Passes a reply to its request, and reports to the dispatcher what it shows about the node.
     fn take_reply(&mut self, reply: Envelope<Reply>, now: Instant) -> Result<(), DisconnectReason> {
-        // A server does not confirm a correct auth token, so any other reply counts as acceptance.
+        // A server does not confirm a correct auth token, so any reply except its refusal counts as
+        // acceptance.
         if !self.accepted && reply.message != Reply::Error(Reason::AuthFailed) {
             self.accepted = true;
             self.dispatcher.credentials_accepted();
@@ -310,7 +315,7 @@ impl Session {
                 match message {
                     SessionMessage::Call(mut call) => {
                         // While no leader is known, only a reply can show that this node leads. So
-                        // a watch must not send a long poll.
+                        // a user's watch asks for an immediate reply, in place of a long poll.
                         if !self.served && !self.dispatcher.has_leader() {
                             contact::make_poll_immediate(&mut call);
                         }
@@ -382,10 +387,10 @@ impl Session {
         self.half_close(cx)
     }
 
-    /// Shuts down the sending half of the connection, if the client is closing and only abandoned
-    /// acquires are left. The server then drops those that are queued, replies to the others, and
-    /// closes the connection. So after one round trip, the client knows that it leaves no grant
-    /// behind.
+    /// Shuts down the sending half of the connection, if the client is closing and only acquires
+    /// whose caller is gone are left. The server then drops those that are queued, replies to the
+    /// others, and closes the connection. So after one round trip, the client knows that it leaves
+    /// no grant behind.
     fn half_close(&mut self, cx: &mut Context<'_>) -> Result<(), DisconnectReason> {
         if self.closing && !self.unflushed && self.pending.has_only_abandoned() {
             match Pin::new(&mut self.stream).poll_shutdown(cx) {

@@ -1,5 +1,6 @@
-//! The pings with which a session shows the server that its waiters are alive. While an acquire has
-//! no reply, the session writes a ping or another frame every 500 ms.
+//! The pings with which a session shows the server that its waiters are alive. At protocol level 4,
+//! while an acquire has no reply, the session writes a ping or another frame every 500 ms. Level 1
+//! has no pings.
 //!
 //! Handles: a frozen process, or a dead host behind a proxy, whose queued acquires would each be
 //! granted and block the key for a lease. After the first ping the server drops the queued acquires

@@ -1,5 +1,6 @@
 //! Checks an *outdated* connection, whose node still names a former leader although another node
-//! has announced a new one. After 500 ms the session writes one *keep-alive*, a lone newline.
+//! has announced a new one. If the session is idle 500 ms later, it writes one *keep-alive*, a lone
+//! newline.
 //!
 //! Handles: a new leader whose machine was reset earlier. The connection to it is dead, so its
 //! announcement would never arrive. The machine replies to the keep-alive with a TCP reset, and the

@@ -47,6 +47,7 @@ impl Liveness {
     pub(super) fn start(&mut self, now: Instant) {
         if self.next_tick.is_none() {
             self.next_tick = Some(now + TICK);
+            // Start the count at 4 of 6, so that the first probe is due after 2 ticks.
             self.quiet_ticks = PROBE_AFTER_TICKS - FIRST_PROBE_AFTER_TICKS;
         }
     }

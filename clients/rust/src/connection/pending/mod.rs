@@ -11,15 +11,17 @@
 //! - An acquire counts as sent from the moment its frame is encoded, just before it is written.
 //!   When the connection ends, a frame of which the socket accepted no byte counts as unsent after
 //!   all. The table in [`call::state`](crate::call::state) decides the rest.
-//! - A caller whose deadline passes waits for one more round trip, at most 500 ms. The connection
+//! - An acquire whose deadline passes waits for one more round trip, at most 500 ms. The connection
 //!   stays open if the reply arrives within
 //!   [`LATE_ANSWER_TIMEOUT`](crate::call::request::LATE_ANSWER_TIMEOUT) after that. A caller that
 //!   gives up before its wait has expired does not cost other calls their connection.
-//! - A lease counts from when its acquire was sent, plus the wait that the grant reports.
-//! - A client with several addresses accepts no grant from a single server, because other clients
-//!   may get the same lock at another address. A cluster's leader announces itself before it
-//!   serves, so a grant or a timeout without any announcement proves that the server is a single
-//!   one.
+//! - A lease counts from when its acquire was sent, plus the wait that the grant reports. A grant
+//!   of level 1 reports none, so its lease can count from a later release or probe: see
+//!   [`crate::level1`].
+//! - A client with several addresses, other than the default list, accepts no grant from a single
+//!   server, because other clients may get the same lock at another address. A cluster's leader
+//!   announces itself before it serves, so a grant or a timeout without any announcement proves
+//!   that the server is a single one.
 
 #[cfg(test)]
 mod exhaustive;
@@ -77,12 +79,13 @@ pub(crate) struct PendingRequests {
     releaser: Arc<dyn BackgroundRelease>,
     clock: Clock,
     negotiation: Negotiation,
-    /// At level 1: the probes that keep a long wait from using up the lease.
+    /// At level 1: releases of token 0, whose replies keep a long wait from using up the lease.
     probes: Probes,
     /// The pings, which show the server that this client is alive.
     heartbeat: Heartbeat,
-    /// The probes that show this client that the connection is alive.
+    /// At level 4: repeated hellos, whose replies show this client that the connection is alive.
     liveness: Liveness,
+    /// The newline that checks an idle connection whose node still names a former leader.
     keep_alive: KeepAlive,
     /// The requests that are ready to be written, in order.
     queue: VecDeque<UnwrittenRequest>,
@@ -91,7 +94,8 @@ pub(crate) struct PendingRequests {
     acquires: PendingAcquires,
     releases: PendingReleases,
     repeatables: PendingRepeatables,
-    /// The time at which the newest release that got a reply was sent.
+    /// The time at which the newest release that got a reply was sent. An acquire that was sent
+    /// before it, and has no reply, has waited in a leader's queue.
     answered: Option<ClockReading>,
     /// True if the server may have announced itself as the leader, which it does before it serves.
     may_have_led: bool,
@@ -149,7 +153,8 @@ impl PendingRequests {
     pub(crate) fn submit(&mut self, call: Call, now: Instant) {
         let unwritten = match call {
             Call::Acquire(call) => {
-                // The time until a probe counts from the first waiter, so a quick grant needs none.
+                // The first waiter restarts the timer of the level 1 probes, so that a quick grant
+                // needs no probe.
                 if !self.acquires.has_callers() {
                     self.probes.restart_timer(now);
                 }
@@ -274,8 +279,9 @@ impl PendingRequests {
         self.acquires.len() > 0 && !self.acquires.has_callers() && !self.has_others()
     }
 
-    /// Returns whether a request that must not arrive late was sent and has no reply: an acquire or
-    /// a release by name, even one whose caller is gone.
+    /// Returns whether a request that must not arrive late was sent and has no reply, even one
+    /// whose caller is gone. A late acquire could lock its key after its call has ended. A late
+    /// release by name could end a sticky lock that the name has acquired again.
     pub(crate) fn has_perishable_frames(&self) -> bool {
         self.acquires.has_sent() || self.repeatables.has_sent_release_by_name()
     }
@@ -362,7 +368,8 @@ impl PendingRequests {
     fn next_level_1_probe(&self) -> Option<Instant> {
         // A release in flight serves as a probe.
         let only_waits = self.releases.len() == 0 && self.acquires.has_callers();
-        // An acquire may have been sent before the level rose.
+        // Only an *unclaimed* acquire, which is sent at level 1, needs probes. One can still be
+        // waiting after the server's level has risen to 4.
         let has_unclaimed = self.acquires.has_unclaimed() || !self.negotiation.has_level_4();
         self.probes.next().filter(|_| only_waits && has_unclaimed)
     }
@@ -412,7 +419,8 @@ impl PendingRequests {
     }
 
     /// Handles a reply, and completes the call that it belongs to. Returns an error if the reply
-    /// ends the session.
+    /// ends the session. A refusal of one request does not name the kind of request, so its owner
+    /// is looked up: it is an acquire, a repeatable request, or else a release with a claim.
     pub(crate) fn reply(
         &mut self,
         reply: impl Into<Envelope<Reply>>,
@@ -440,7 +448,8 @@ impl PendingRequests {
             }
             Reply::Refused { owner, cause, key } if self.acquires.contains(owner) => {
                 let error = Error::of_refusal(&attributes);
-                // A cause in an attribute is definitive, whatever the frame's own cause is.
+                // An attribute can name a further cause, such as an unsupported option. That is as
+                // definitive as "forbidden", whatever the frame's own cause is.
                 let cause = error.as_ref().map_or(cause, |_| Cause::Forbidden);
                 let event = match cause {
                     Cause::Limit | Cause::Quarantine | Cause::DiskFull => AcquireEvent::Busy,
@@ -682,8 +691,8 @@ impl PendingRequests {
     /// the socket accepted.
     pub(crate) fn end(mut self, reason: &DisconnectReason, bytes_taken: u64) -> Vec<Call> {
         let acquires = self.acquires.end(reason, self.answered, bytes_taken);
-        // A server that refused the auth token, or that never led, has executed nothing. So all
-        // requests count as unsent.
+        // A server that refused the auth token, or that never led, has executed nothing. So the
+        // releases and repeatable requests count as unsent on this connection.
         let bytes_taken = match reason {
             DisconnectReason::Auth | DisconnectReason::NotLeading => 0,
             _ => bytes_taken,

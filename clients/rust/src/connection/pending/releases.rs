@@ -1,9 +1,10 @@
 //! The releases of one session that have no reply yet, with their deadlines.
 //!
-//! A release with a claim is matched to its reply by its owner id. A release by token alone has no
-//! such id, and is matched by token and key. So this table gives each release a *number* of its
-//! own. A *local* release has no call behind it, and never moves to another connection: the hello,
-//! a probe, or the release of a grant from a single server that was not accepted.
+//! A *claim* is the secret under which a call acquires at protocol level 4. A release with a claim
+//! is matched to its reply by its owner id. A release by token alone has no such id, and is matched
+//! by token and key. So this table gives each release a *number* of its own. A *local* release has
+//! no call behind it, and never moves to another connection. It is the hello or a probe, sent as a
+//! release of token 0, or it gives back a grant from a single server where a cluster is required.
 //!
 //! A sent release stays here until its reply, even after its call has failed or moved to a new
 //! leader, because a reply that matches no request would be a protocol error.

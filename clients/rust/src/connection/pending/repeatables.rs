@@ -4,12 +4,13 @@
 //! its call has moved or failed, because its reply may still arrive.
 //!
 //! Handles: a lock that is lost because its renewal went to a node that has gone silent. A renewal
-//! has a *patience*, which is a third of the time until the lost signal: 6.7 s with a lease of 30 s
-//! and a work budget of 10 s. If no renewal succeeds for that long, the session is closed.
+//! has a *patience*: if no renewal succeeds for that long, the session is closed. It is a third of
+//! the time until the *lost signal*, which tells the holder to stop working. With a lease of 30 s
+//! and that signal 10 s before its end, the patience is 20 s / 3 = 6.7 s.
 //!
-//! Handles: a release by name that has failed, and that the kernel delivers after the name has
-//! acquired the lock again. The session ends as soon as such a call's deadline passes without a
-//! reply. Its socket is then reset, which discards the frame.
+//! Handles: a *release by name*, which ends a holder's sticky lock, that has failed and that the
+//! kernel delivers after the name has acquired the lock again. The session ends as soon as such a
+//! call's deadline passes without a reply. Its socket is then reset, which discards the frame.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -172,7 +173,8 @@ impl PendingRepeatables {
                 key,
             }),
             Repeatable::Backlogged { token, claim } => {
-                // Its deadline is minutes away, and a dead connection must not keep it that long.
+                // A release or withdrawal from the backlog is repeated for minutes, and a dead
+                // connection must not keep it that long.
                 patience = Some(RELEASE_TIMEOUT + LATE_ANSWER_TIMEOUT);
                 Request::Withdraw(Withdraw {
                     owner,
