@@ -61,8 +61,8 @@ type Run struct {
 	Due time.Time
 }
 
-// Once runs a job on one of its callers. Once starts nothing by itself: each replica calls it, from a scheduler or at its
-// start, with the same key and options.
+// Once runs a job on one of its callers. Once starts nothing by itself: each replica calls it from a scheduler, with
+// the same key and options. Call a job with a Schedule only at its ticks.
 //
 // Suppose that three replicas call at 01:30 with the Schedule "30 1 * * *". One gets the lock key, and does the work as in
 // WithLock. The other two wait. When the work returns, the cluster records the run, and the two return nil with Ran false.

@@ -71,9 +71,9 @@ impl Once {
         let wait = self.wait.unwrap_or(until_due);
         self.id = RunId::Text(id.to_owned());
         self.remember = self.remember.or(remember);
-        // A service calls its job at each start, so the library never reports a call as late, and
-        // the leader does not warn of that. The command line names its runs itself, and does report
-        // it.
+        // A service may call its job late on purpose, so the library never reports a call as late,
+        // and the leader does not warn of that. The command line names its runs itself, and does
+        // report it.
         self = self.ticks(ticks, 0);
         self.due = self.due.or(Some(due));
         self.wait = Some(wait.saturating_sub(started.elapsed()));
