@@ -41,6 +41,7 @@ def standing_alone(call: str) -> str:
     if call.count('"') % 2:
         call = call.removesuffix('"')
     call = re.sub(r" +(# .*|&&?|\|\| exit)$", "", call)
+    call = call.replace("${{ strategy.job-index }}", "0").replace("$HOLDER", "run-1-staging")
     return call.replace("ZONE", "UTC").replace("LINE", "make-report").replace("/mnt/backups", ".")
 
 

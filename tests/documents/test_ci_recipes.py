@@ -121,21 +121,28 @@ class CiRecipes(FolderTest):
         self.addCleanup(started.vanish)
         return started
 
-    def in_use(self, *jobs: Job) -> list[str]:
-        """Waits until each of the jobs tests or waits for its lock. Returns the environments of those that test."""
+    def in_use(self, jobs: list[Job], at_least: int) -> list[str]:
+        """Waits until each of the jobs tests or waits for its lock. Returns the environments of those that test.
+
+        A job still counts as a waiter while its grant is being committed, so `at_least` says how many must test.
+        """
 
         def is_settled() -> bool:
             testing = sum(bool(job.using()) for job in jobs)
-            return testing + self.cluster.metric(self.cluster.leader(), "waiters") == len(jobs)
+            return testing >= at_least and testing + self.cluster.metric(self.cluster.leader(), "waiters") == len(jobs)
 
-        await_that("each job tests or waits", is_settled)
+        await_that(f"{at_least} jobs test, and the others test or wait", is_settled)
         return sorted(job.using() for job in jobs if job.using())
+
+    def check_in_use(self, jobs: list[Job], environments: list[str]) -> None:
+        self.assertEqual(self.in_use(jobs, len(environments)), environments)
 
     def check_take_turns(self, jobs: list[Job], environments: list[str]) -> None:
         """No two jobs use an environment at once, none waits while one is free, and all succeed."""
         while jobs:
-            used = self.in_use(*jobs)
-            self.assertEqual(len(used), min(len(jobs), len(environments)), used)
+            expected = min(len(jobs), len(environments))
+            used = self.in_use(jobs, expected)
+            self.assertEqual(len(used), expected, used)
             self.assertEqual(used, sorted(set(used) & set(environments)))
             first = next(job for job in jobs if job.using())
             self.assertEqual(set(first.finish()), {0})
@@ -156,17 +163,17 @@ class CiRecipes(FolderTest):
     def test_a_rerun_gets_back_what_its_vanished_runner_held(self) -> None:
         for steps, environments in RECIPES:
             *others, lost = (self.start(steps, index=index) for index in range(len(environments)))
-            self.assertEqual(self.in_use(*others, lost), environments)
+            self.check_in_use([*others, lost], environments)
             lost.vanish()
             waiting = self.start(steps, OTHER_RUN)
             rerun = self.start(steps, index=len(others), attempt=2)
-            self.assertEqual(self.in_use(*others, waiting, rerun), environments)
+            self.check_in_use([*others, waiting, rerun], environments)
             self.assertEqual((rerun.using(), waiting.using()), (lost.using(), ""))
             self.check_take_turns([rerun, *others, waiting], environments)
 
     def test_a_job_releases_its_own_lock_after_a_failure_and_never_that_of_another(self) -> None:
         holder = self.start(LOCK)
-        self.assertEqual(self.in_use(holder), ["staging"])
+        self.check_in_use([holder], ["staging"])
         self.assertEqual(self.start(LOCK.replace("--wait 30m", "--wait 0"), index=1).finish(), [75, 79])
         self.assertEqual(holder.finish(result=3), [0, 0, 3, 0])
 
@@ -192,12 +199,12 @@ class CiRecipes(FolderTest):
         env = block(PAGE, ACROSS_JOBS)
         self.assertEqual(set(self.start(deploy, job="deploy", env=env).finish()), {0})
         rivals = [self.start(others, OTHER_RUN, index=index) for index in range(len(environments))]
-        self.assertEqual(self.in_use(*rivals), environments[1:])
+        self.check_in_use(rivals, environments[1:])
         matrix = [self.start(test, index=index, env=env) for index in range(2)]
-        self.assertEqual(self.in_use(*matrix, *rivals), [environments[0], *environments])
+        self.check_in_use([*matrix, *rivals], [environments[0], *environments])
         self.assertEqual([matrix[0].finish(), matrix[1].finish(result=3)], [[0, 0], [0, 3]])
         self.assertEqual(self.start(release, job="release", env=env).finish(), [0])
-        self.assertEqual(self.in_use(*rivals), environments)
+        self.check_in_use(rivals, environments)
 
         # "Re-run failed jobs" leaves out `deploy`.
         for job, steps in [("test", test), ("release", release)]:
