@@ -11,8 +11,8 @@ builders="build other_versions"
 quick_gate() {
     until_failure gate format clippy build
     # From here on a failure stops nothing, so that one run reports all of them.
-    # These assert times, or depend on the short timeouts of proxies and clients, so no other part runs beside them.
-    in_turn heavy_tests proxies network
+    # These tests assert times, so no other part runs beside them.
+    in_turn heavy_tests
     # The simulation uses all the CPU that it can get. It has virtual time, so it can yield to the others.
     side_by_side \
         "tests checking_tools patches java_client typescript_client" \
@@ -26,7 +26,8 @@ rest_of_full_gate() {
     side_by_side \
         "tests_with_tools web_page" \
         "released_version next_version" \
-        "http_description rust_client schedules"
+        "http_description rust_client schedules" \
+        "databases"
     # Containers and power cuts hold up the disk for seconds, which the tests above would notice.
     side_by_side \
         "faults loop_mounts" \
@@ -36,6 +37,6 @@ rest_of_full_gate() {
         "documentation benchmarks macos fuzzing" \
         "aarch64 publishing"
     # Each of these needs the machine to itself.
-    in_turn aliases timed_faults service_faults programs machines recipes_on_machines
+    in_turn proxies network aliases timed_faults service_faults programs machines recipes_on_machines
     in_turn real_kubernetes newcomer release planted_bugs
 }

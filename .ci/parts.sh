@@ -535,19 +535,33 @@ install_service_tools() {
         celery==5.7.0 pytest==9.2.0
 }
 
-# A test whose tool is missing fails if CI is set, and is reported as skipped otherwise.
+# The tests of the documents that start a database or a broker for each case, which is slow.
+database_tests=(test_backup test_fencing test_kafka test_migrations)
+
+# documents MODULE...: a test whose tool is missing fails if CI is set, and is reported as skipped otherwise.
+documents() {
+    run env -C tests/documents SERVER_BINARY="$(realpath "$server")" SEED="$seed" python3 -B -m unittest --verbose "$@"
+}
+
+# All other tests of the documents, so a new file needs no change here.
 part_recipes() {
-    conda_tool mysqld,mysql mysql-server=9.6 mysql-client=9.6 || true
-    conda_tool minio minio-server=2025.01.20 || true
     conda_tool tofu opentofu=1.11 || true
     install systemd-analyze systemd || true
     install curl curl || true
     install jq jq || true
     install faketime faketime || true
     install sqlite3 sqlite3 || true
+    install_service_tools
+    mapfile -t modules < <(basename --suffix .py tests/documents/test_*.py | grep -vxF "${database_tests[@]/#/-e}")
+    documents "${modules[@]}"
+}
+
+part_databases() {
+    conda_tool mysqld,mysql mysql-server=9.6 mysql-client=9.6 || true
+    conda_tool minio minio-server=2025.01.20 || true
     python_tools django django==5.2.20 'psycopg[binary]==3.3.11'
     install_service_tools
-    run env SERVER_BINARY="$server" SEED="$seed" python3 -B -m unittest discover --verbose --start-directory tests/documents
+    documents "${database_tests[@]}"
 }
 
 # Each example that is a service, under each of five faults.
@@ -559,8 +573,7 @@ part_service_faults() {
     install faketime faketime || true
     install_service_tools
     run env SERVER_BINARY="$server" python3 -B tests/documents/service_table.py
-    run env SERVER_BINARY="$server" SEED="$seed" python3 -B -m unittest discover --verbose \
-        --start-directory tests/documents --pattern payment_faults.py
+    documents payment_faults
 }
 
 # They are compiled here, and not run: no figure of a shared machine is a verdict.
