@@ -16,8 +16,9 @@ const LAST_WAIT_S: u8 = 60;
 /// How many keys the last client asks for at once.
 const LAST_KEYS_MAX: usize = 128;
 
-/// How often it asks for a key, if it does not learn what became of its call.
-const LAST_TRIES_MAX: u32 = 5;
+/// How often it asks for a key, if it does not learn what became of its call. On a starved
+/// machine a healthy cluster can lose its leader every few seconds, and each loss costs one try.
+const LAST_TRIES_MAX: u32 = 20;
 
 /// The lease of the last client, in seconds.
 const LAST_LEASE_S: u8 = 5;
