@@ -13,12 +13,11 @@ quick_gate() {
     # From here on a failure stops nothing, so that one run reports all of them.
     # These tests assert times, so no other part runs beside them.
     in_turn heavy_tests
-    # The simulation uses all the CPU that it can get. It has virtual time, so it can yield to the others.
+    # `short_faults` comes late, when the machine is less busy, because its nodes have short election timeouts.
     side_by_side \
         "tests checking_tools patches java_client typescript_client" \
-        "python_client go_client lint runbooks" \
-        "recipes short_faults" \
-        "simulation"
+        "python_client go_client short_faults" \
+        "recipes lint runbooks"
 }
 
 rest_of_full_gate() {
@@ -33,9 +32,11 @@ rest_of_full_gate() {
         "faults loop_mounts" \
         "containers power_cuts" \
         "dependencies book kubernetes alerts"
+    # The simulation uses all the CPU that it can get. It has virtual time, so it can yield to the others.
     side_by_side \
         "documentation benchmarks macos fuzzing" \
-        "aarch64 publishing"
+        "aarch64 publishing" \
+        "simulation"
     # Each of these needs the machine to itself.
     in_turn proxies network aliases timed_faults service_faults programs machines recipes_on_machines
     in_turn real_kubernetes newcomer release planted_bugs
