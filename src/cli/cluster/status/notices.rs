@@ -5,22 +5,25 @@ use std::collections::BTreeMap;
 use raft::node::Topic;
 use ticketing_server::admin::NodeStatus;
 
-/// Returns a line for each build if there are several.
+/// Returns a line for each build if there are several, the oldest version first.
 pub(super) fn builds(known: &[&NodeStatus]) -> Vec<String> {
-    let mut versions: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let mut versions: BTreeMap<(Vec<u64>, String), Vec<&str>> = BTreeMap::new();
     for status in known {
         let build = match &status.commit {
             Some(commit) => format!("{} ({commit})", status.version),
             None => status.version.clone(),
         };
-        versions.entry(build).or_default().push(&status.address);
+        // As text, 0.10.0 would come before 0.9.0.
+        let numbers = status.version.split('.').flat_map(str::parse).collect();
+        let nodes = versions.entry((numbers, build)).or_default();
+        nodes.push(&status.address);
     }
     if versions.len() == 1 {
         versions.clear();
     }
     versions
         .iter()
-        .map(|(version, nodes)| format!("version {version} runs on {}", nodes.join(", ")))
+        .map(|((_, build), nodes)| format!("version {build} runs on {}", nodes.join(", ")))
         .collect()
 }
 

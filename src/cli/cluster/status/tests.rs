@@ -156,6 +156,25 @@ fn versions_that_differ_are_shown_with_their_nodes() {
 }
 
 #[test]
+fn versions_are_ordered_by_their_numbers() {
+    let running = |number, version: &str| {
+        let mut node = node(number, NodeRole::Follower);
+        node.status.as_mut().expect("there").version = version.to_owned();
+        node
+    };
+    let text = shown(&[
+        running(5, "0.10.1"),
+        running(6, "0.9.0"),
+        running(7, "0.10.0"),
+    ]);
+    let expected = "\
+version 0.9.0 runs on 127.0.0.1:5226
+version 0.10.0 runs on 127.0.0.1:5227
+version 0.10.1 runs on 127.0.0.1:5225";
+    assert!(text.ends_with(expected), "{text}");
+}
+
+#[test]
 fn two_builds_of_one_version_are_told_apart_by_their_commits() {
     let built = |number, commit: &str| {
         let mut node = node(number, NodeRole::Follower);
